@@ -9,6 +9,7 @@ results back as inputs. Nothing in here waits.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass, field
 from math import inf
@@ -26,9 +27,9 @@ from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.observers import needs_caretaker
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
-from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.session import Session
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     LockReleased,
@@ -86,11 +87,11 @@ from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 
 _GOSSIP_READ_S = 1.0  # minimum time between reads of the store that gossip causes
-_MEMBERSHIP_TIMERS = {
-    Timer.RETRY_STORE: Membership.read_again,
-    Timer.RETRY_SWITCH: Membership.retry_switch,
-    Timer.RENEW_LEASE: Membership.renew_lease,
-    Timer.CHECK_IN: Membership.check_in,
+_MEMBERSHIP_TIMERS: dict[Timer, Callable[[Session, float], list[Effect]]] = {
+    Timer.RETRY_STORE: Session.read_again,
+    Timer.RETRY_SWITCH: lambda session, now: session.follower.retry_switch(now),
+    Timer.RENEW_LEASE: Session.renew_lease,
+    Timer.CHECK_IN: Session.check_in,
 }
 
 
@@ -125,6 +126,7 @@ class NodeCore:
     gossiping: GossipConfig | None = None
     timers: Timers = field(default_factory=Timers)
     membership: Membership = field(init=False)
+    session: Session = field(init=False)
     mastership: Mastership = field(init=False)
     master: Master = field(init=False)
     converter: Converter = field(init=False)
@@ -140,6 +142,7 @@ class NodeCore:
     def __post_init__(self) -> None:
         disk = Persistence(self.initial_state, self.rng, self.timers)
         self.membership = Membership(self.config, disk, self.rng, self.timers)
+        self.session = Session(self.membership)
         self.mastership = Mastership(
             self.config.id, self.lock.servers, self.lock.ttl_s, self.rng, self.timers
         )
@@ -165,7 +168,7 @@ class NodeCore:
         """
         self.membership.now_s = now
         self.membership.epoch_seen = self.mastership.epoch_known
-        effects = self.membership.check_lease(now)
+        effects = self.session.check_lease(now)
         if self.mastership.must_step_down(now):
             effects += self.mastership.resign(now, 0.0)
             effects += self._reconcile_mastership(now, durable=True)
@@ -196,6 +199,7 @@ class NodeCore:
         clone, timers = copy(self), copy(self.timers)
         clone.rng, clone.timers = rng, timers
         clone.membership = membership = self.membership.clone(rng, timers)
+        clone.session = Session(membership)
         clone.mastership = mastership = copy(self.mastership)
         clone.master = self.master.clone(timers)
         clone.witness = clone.master.witness
@@ -276,13 +280,13 @@ class NodeCore:
             case PacketReceived(packet):
                 return self._receive_packet(now, packet) if self.gossip is not None else []
             case Persisted(memory):
-                return self.membership.saved(now, memory)
+                return self.session.follower.saved(now, memory)
             case PersistFailed(error):
-                return self.membership.save_failed(now, error)
+                return self.session.follower.save_failed(now, error)
             case Switched(attempt):
-                return self.membership.switched(now, attempt)
+                return self.session.follower.switched(now, attempt)
             case SwitchFailed(attempt, error):
-                return self.membership.switch_failed(now, attempt, error)
+                return self.session.follower.switch_failed(now, attempt, error)
             case Start() | InstalledChanged() | DetailsChanged() | SetAway() | Resign() | Stop():
                 return self._command(now, event)
             case _:
@@ -306,11 +310,11 @@ class NodeCore:
     ) -> list[Effect]:
         match event:
             case Drained(attempt):
-                return self.membership.drained(now, attempt)
+                return self.session.follower.drained(now, attempt)
             case StillRunning(attempt, operation):
-                return self.membership.still_running(now, attempt, operation)
+                return self.session.follower.still_running(now, attempt, operation)
             case ContractedEarly() | ContractionWaits():
-                return self.membership.report_schema(now, event)
+                return self.session.follower.report_schema(now, event)
             case HooksDone(job, epoch):
                 return self.master.hooks_done(now, job, epoch)
             case HooksFailed(job, epoch, error):
@@ -335,24 +339,24 @@ class NodeCore:
     ) -> list[Effect]:
         match event:
             case Start():
-                return self.membership.start() + self.prober.reset()
+                return self.session.start() + self.prober.reset()
             case DetailsChanged():
                 if event.gossip and self.gossip is not None:
                     self.gossip.move(now, event.gossip, self.config.loopback)
-                return self.membership.details_changed(now, event)
+                return self.session.details_changed(now, event)
             case InstalledChanged(installed, lowest):
                 known = (self.membership.config.installed, self.membership.config.lowest)
                 probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i
-                return probes + self.membership.installed_changed(now, event)
+                return probes + self.session.installed_changed(now, event)
             case SetAway(away):
                 if not away and self.membership.is_in_upgrade:
                     return []  # a node must not serve before its upgrade has ended (R26)
-                return self.membership.set_away(now, away)
+                return self.session.set_away(now, away)
             case Resign():
                 return self.mastership.hand_over(now)
             case Stop(leave, has_failed):
                 self.membership.registration.has_failed |= has_failed
-                return self.mastership.hand_over(now) + self.membership.stop(now, leave)
+                return self.mastership.hand_over(now) + self.session.stop(now, leave)
             case _:
                 assert_never(event)
 
@@ -367,7 +371,7 @@ class NodeCore:
                     return []
                 effects = self.mastership.claim_replied(now, event.reply)
                 if isinstance(event.reply, Unverified):
-                    effects += self.membership.read_again(now)
+                    effects += self.session.read_again(now)
                 return effects
             case Requester.CONVERSION:
                 return self.converter.replied(now, event.call, event.reply)
@@ -391,7 +395,7 @@ class NodeCore:
             case Timer.HEALTH | Timer.HEALTHY_AFTER | Timer.CHECKS:
                 return self._monitor(now, fired.timer)
             case Timer.RETRY_STORE | Timer.RETRY_SWITCH | Timer.RENEW_LEASE | Timer.CHECK_IN:
-                return _MEMBERSHIP_TIMERS[fired.timer](self.membership, now)
+                return _MEMBERSHIP_TIMERS[fired.timer](self.session, now)
             case Timer.DECIDE:
                 return self.master.decide(now)
             case Timer.CONVERT:
@@ -409,11 +413,11 @@ class NodeCore:
             case Subscribed():
                 if event.on_members_channel:
                     return self.master.members_subscribed(now) if self.master.epoch else []
-                return self.membership.subscribed(now)
+                return self.session.subscribed(now)
             case RecordChanged(record):
                 return self._receive_record(now, record, by_gossip=False)
             case RollCalled():
-                return self.membership.check_in(now)
+                return self.session.check_in(now)
             case MemberChanged() | FloorAcknowledged():
                 return self._dispatch(now, MemberMessagesReceived((event.broadcast,)))
             case MasterHeartbeat():
@@ -423,7 +427,7 @@ class NodeCore:
             case MemberExcluded() | MemberReplaced():
                 return self._member_removed(now, event.broadcast)
             case StoreUnverified():
-                effects = self.membership.read_again(now)
+                effects = self.session.read_again(now)
                 if self.master.epoch:
                     effects += self.master.read_again(now)
                 return effects
@@ -436,7 +440,7 @@ class NodeCore:
         if self.gossip is not None:
             self.gossip.record_received(record)
         self.mastership.epoch_known = max(self.mastership.epoch_known, record.epoch)
-        effects = self.membership.receive_record(now, record, by_gossip=by_gossip)
+        effects = self.session.receive_record(now, record, by_gossip=by_gossip)
         if self.master.epoch:
             effects += self.master.receive_record(now, record)
         return effects
@@ -451,8 +455,8 @@ class NodeCore:
         """
         node_id, incarnation = broadcast.id, broadcast.incarnation
         if isinstance(broadcast, MemberReplaced):
-            return self.membership.receive_replacement(now, node_id, incarnation)
-        effects = self.membership.receive_exclusion(node_id, incarnation)
+            return self.session.receive_replacement(now, node_id, incarnation)
+        effects = self.session.receive_exclusion(node_id, incarnation)
         if self.gossip is not None:
             effects += self.gossip.excluded(now, node_id, incarnation)
         return effects
@@ -465,8 +469,8 @@ class NodeCore:
         # writes.
         is_other = known is not None and heartbeat.identity not in ("", known.identity)
         if is_other or (heartbeat.revision, heartbeat.record_epoch) != order:  # mutant: L1b
-            effects += self.membership.read_again(now)
-        effects += self.membership.save_known_record()
+            effects += self.session.read_again(now)
+        effects += self.session.follower.save_known_record()
         if self.master.epoch == heartbeat.epoch:
             effects += self.master.receive_heartbeat(now, heartbeat)
         return effects
@@ -546,10 +550,10 @@ class NodeCore:
         assert self.gossip is not None
         if self.gossip.me is None and self.config.ephemeral:
             told = packet.record if isinstance(packet, Table) else None
-            return self.membership.receive_peer_record(told) if told is not None else []
+            return self.session.receive_peer_record(told) if told is not None else []
         effects = self.gossip.receive(now, packet)
         if self.membership.registered and self.gossip.later_start_heard_s == now:
-            effects += self.membership.renew_lease(now)
+            effects += self.session.renew_lease(now)
         record = newer_record_in(packet, self.gossip.record)
         if record is None:
             return effects
@@ -558,13 +562,13 @@ class NodeCore:
             if now < self._gossip_read_s + _GOSSIP_READ_S:
                 return effects
             self._gossip_read_s = now
-            return effects + self.membership.read_again(now)
+            return effects + self.session.read_again(now)
         effects += self.gossip.record_applied(now, record, master=False)
         effects += self.gossip.relay_record(now, packet)
         return effects + self._receive_record(now, record, by_gossip=True)
 
     def _membership_replied(self, now: float, event: StoreReplied) -> list[Effect]:
-        effects = self.membership.replied(now, event.call, event.reply, event.asked_s)
+        effects = self.session.replied(now, event.call, event.reply, event.asked_s)
         is_confirmed = isinstance(event.reply, Admitted | Attached | Done)
         if self.gossip is not None and is_confirmed and self.membership.registered:
             effects += self.gossip.registration_confirmed(now, event.asked_s)
@@ -580,7 +584,7 @@ class NodeCore:
             return effects
         if _replaces(record, self.gossip.record):
             effects += self.gossip.record_applied(now, record, master=True)
-            effects += self.membership.receive_record(now, record)
+            effects += self.session.receive_record(now, record)
         return effects
 
     @property

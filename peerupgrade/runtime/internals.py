@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     Input,

@@ -6,9 +6,10 @@ import pytest
 
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.health import Prober
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import MeasureChecks, PersistedState, SetTimer, Timer
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.timers import Timers
@@ -131,7 +132,7 @@ def test_the_first_report_after_the_upgrade_says_that_the_node_is_judged():
     node = judged(state=TurnState.RUNNING)
     disk = node.membership.disk
     ended = replace(disk.saved.turn_progress, state=TurnState.ENDED)
-    node.membership.save_turn_progress(ended)
+    Follower(node.membership).save_turn_progress(ended)
     node.reconcile(0.0)
     assert disk.saved.turn_progress.state is TurnState.RUNNING
     assert node.membership.health.state is UNKNOWN

@@ -6,8 +6,8 @@ import pytest
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import CallStore, PersistedState, RunProbes, SetTimer, Timer
 from peerupgrade.core.messages.inputs import InstalledChanged, Probed, ProgramState, Start
 from peerupgrade.core.messages.replies import View
@@ -30,7 +30,7 @@ def prober(**changes):
         Random(1),
         timers,
     )
-    membership.view, membership.registration.registered, membership._stale = (
+    membership.view, membership.registration.registered, membership.calls.must_read = (
         View(record(), "s"),
         True,
         False,
@@ -87,7 +87,7 @@ def test_only_changes_are_reported_to_the_store():
     made.reset()
     asked = [one for one in made.probe_answered(0.0, 1, "") if isinstance(one, CallStore)]
     assert [one.request.health for one in asked] == [Health(HEALTHY)]
-    made.membership._pending = None
+    made.membership.calls._pending = None
     made.membership.registration.reported = replace(
         made.membership.registration.reported, health=Health(HEALTHY)
     )
@@ -100,7 +100,7 @@ def told(made, now, error):
     asked = [
         one for one in made.probe_answered(now, made._call, error) if isinstance(one, CallStore)
     ]
-    made.membership._pending = None
+    made.membership.calls._pending = None
     for one in asked:
         made.membership.registration.reported = replace(
             made.membership.registration.reported, health=one.request.health

@@ -1,5 +1,6 @@
 """A switch that has not succeeded is still owed (R44)."""
 
+from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.messages.effects import Switch
 from peerupgrade.core.messages.inputs import BroadcastReceived, SwitchFailed
 from tests.core.bench import Bench
@@ -73,7 +74,7 @@ def test_the_program_is_told_when_the_cluster_returns_to_its_version():
     bench = refusing()
     bench.feed(BroadcastReceived(commit(bench.store, "2.0")))
     fail(until_switch(bench))
-    bench.effects += bench.membership.retry_switch(bench.now_s)
+    bench.effects += Follower(bench.membership).retry_switch(bench.now_s)
     assert switch_of(until_switch(bench)) == ("1.0", "2.0")
     assert not has_confirmed(bench)
     assert has_confirmed(bench.settle())

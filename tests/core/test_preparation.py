@@ -7,8 +7,8 @@ import pytest
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import CallStore, PersistedState, RunTurnStep, StopTurnStep
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.messages.replies import View

@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.health import EXITS_MAX, Prober, Probing, Supervision
-from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.persistence import Persistence
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import (
     Persist,
     PersistedState,
@@ -349,7 +349,7 @@ def test_a_drained_member_is_undrained_once_its_program_is_healthy():
     (remember,) = made.reconcile(1.0)
     work = remember.state.turn_progress
     assert (work.step, work.state, work.note) == (TurnStep.UNDRAIN, TurnState.RUNNING, "")
-    made.membership.saved(1.0, remember.state)
+    Follower(made.membership).saved(1.0, remember.state)
     (run,) = made.reconcile(1.0)
     assert (run.order.progress.step, run.order.check_only) == (TurnStep.UNDRAIN, False)
     (_, remember) = made.step_ended(2.0, run.order, StepOutcome.DONE, "")
@@ -375,17 +375,17 @@ def test_a_failed_undrain_is_repeated_after_growing_pauses():
         (remember,) = made.reconcile(now)
         work = remember.state.turn_progress
         assert (work.state, work.attempt) == (TurnState.DRAINED, attempt)
-        made.membership.saved(now, remember.state)
+        Follower(made.membership).saved(now, remember.state)
         (timer,) = made.reconcile(now)
         assert made.reconcile(timer.at_s - 0.1) == []
         pauses.append(timer.at_s - now)
         now = timer.at_s
         (remember,) = made.reconcile(now)
-        made.membership.saved(now, remember.state)
+        Follower(made.membership).saved(now, remember.state)
         (run,) = made.reconcile(now)
         assert (run.order.progress.attempt, run.order.check_only) == (attempt + 1, False)
         (_, remember) = made.step_ended(now, run.order, StepOutcome.FAILED, "no answer")
-        made.membership.saved(now, remember.state)
+        Follower(made.membership).saved(now, remember.state)
     assert pauses == [5, 10, 20, 40, 80, 160, 300, 300, 300]
 
 
@@ -439,7 +439,7 @@ def test_each_interrupt_ends_only_the_step_that_is_running():
     for step in (TurnStep.INSTALL, TurnStep.RESTART):  # what was installed also runs
         (remember,) = [one for one in effects if isinstance(one, Persist)]
         assert remember.state.turn_progress.step is step
-        made.membership.saved(1.0, remember.state)
+        Follower(made.membership).saved(1.0, remember.state)
         effects = hurried(made, 2)
     (restart,) = effects
     assert isinstance(restart, RunTurnStep)

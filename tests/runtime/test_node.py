@@ -9,7 +9,7 @@ from redis.asyncio import Redis
 
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.errors import RefusedError
 from peerupgrade.runtime.driving.waiters import Waiters
 from peerupgrade.runtime.life.conditions import NodeConditions

@@ -75,7 +75,9 @@ MUTANTS = [
         "state.confirmed is not None",
         part="confirmed",
     ),
-    Mutant("R20 left", "a node leaves while its disk still says that it is a member", part="_stop"),
+    Mutant(
+        "R20 left", "a node leaves while its disk still says that it is a member", part="leaves"
+    ),
     Mutant(
         "R39 informed",
         "writes are closed although a member does not know the new layout",
@@ -485,7 +487,7 @@ MUTANTS = [
     Mutant(
         "R11",
         "a node acts on what is not on its disk yet",
-        "self.disk.saved = state\nreturn [Persist(state), *self._adopt_acting_version()]",
+        "self._own.disk.saved = state\nreturn [Persist(state), *self.adopt_acting_version()]",
         whole=True,
     ),
     Mutant("R12", "a node operates with older software than the others may act at", "False"),
@@ -516,7 +518,7 @@ MUTANTS = [
         "a record with other changes is taken for the beginning of a raise, and not saved",
         "True",
     ),
-    Mutant("R20", "a node operates by its saved state before admission", part="_may_operate"),
+    Mutant("R20", "a node operates by its saved state before admission", part="may_operate"),
     Mutant("R21", "a primary without its replica accepts writes", part="refuses_writes_from_s"),
     Mutant("R22", "the commit does not check for a hold", "False"),
     Mutant("R23", "a hold is acknowledged before it is durable", "Done(reply.view, durable=False)"),

@@ -176,7 +176,7 @@ def test_a_late_record_from_before_the_downgrade_is_ignored():
     scene.ask()
     scene.run(10.0)
     node = scene.node("c")
-    node.membership.receive_record(scene.cluster.clock_s, before)
+    node.session.receive_record(scene.cluster.clock_s, before)
     scene.run(2.0)
     scene.all_operate("1.0")
 

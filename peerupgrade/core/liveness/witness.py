@@ -10,7 +10,7 @@ from peerupgrade.core.liveness.verdicts import (
     ANSWER_MS,
     Evidence,
 )
-from peerupgrade.core.membership.knowledge import Knowledge, NodeState
+from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.messages.packets import Condition
 
 
@@ -38,7 +38,7 @@ class Witness:
         }
         return before != self._not_alive
 
-    def follow_store(self, now: float, membership: Knowledge) -> None:
+    def follow_store(self, now: float, membership: Membership) -> None:
         """Note it if this node cannot check in itself, because others may have the same trouble.
 
         That covers an outage, a store that refuses writes, and machines that were all frozen. A

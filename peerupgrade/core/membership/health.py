@@ -26,7 +26,8 @@ from math import floor, inf
 
 from msgspec import Struct
 
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.following import Follower
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, Emit, RunProbes, Timer
 from peerupgrade.core.messages.inputs import Probed, ProgramChanged, ProgramState
 from peerupgrade.core.messages.timers import Timers
@@ -303,7 +304,7 @@ class Prober:
         effects: list[Effect] = []
         if health.state is not known.state:
             effects.append(_health_event(health))
-        return [*effects, *self.membership.request_next(now)]
+        return [*effects, *Follower(self.membership).request_next(now)]
 
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
         """True if a change in the details of a program's health should be sent to the store.

@@ -1,11 +1,12 @@
-"""What a node knows about its own membership. Nothing here changes it.
+"""What a node knows about its own membership. This is the part that all other code reads.
 
-This is the lowest of the three layers of one machine: `following` acts on this knowledge, and
-`session` updates it from inputs and replies. A layer calls only those below it.
+Two parts change it. A `Session` takes in inputs and the store's replies. It then asks its
+`Follower` to bring the store, the disk and the program in line. Neither has a state of its own.
 """
 
 from __future__ import annotations
 
+from copy import copy
 from dataclasses import dataclass, field
 from enum import StrEnum
 from math import inf
@@ -14,18 +15,23 @@ from peerupgrade.core.membership.announcement import (
     NO_ANNOUNCEMENT,
     Announcement,
 )
+from peerupgrade.core.membership.calls import Calls
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.lease import Lease
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.registration import (
+    NodeFacts,
     Registration,
 )
+from peerupgrade.core.membership.reports import reported_health
 from peerupgrade.core.membership.switching import (
     OperatingState,
     incompatibility,
     may_run_unconfirmed,
+    owed_switch,
 )
 from peerupgrade.core.messages.effects import (
+    Effect,
     PersistedState,
 )
 from peerupgrade.core.messages.replies import (
@@ -34,7 +40,6 @@ from peerupgrade.core.messages.replies import (
 )
 from peerupgrade.core.messages.requests import (
     Origin,
-    Request,
 )
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
@@ -58,12 +63,11 @@ class NodeState(StrEnum):
 
 
 @dataclass(slots=True)
-class Knowledge:
+class Membership:
     """What a node knows about its own membership.
 
     That includes its state on disk, the store's last reply, its lease, and the version that its
-    program behaves as. The other parts of the node may read its public attributes, but not write
-    them.
+    program behaves as.
     """
 
     config: NodeConfig
@@ -92,11 +96,8 @@ class Knowledge:
     registration: Registration = field(default_factory=Registration)
     announcement: Announcement = NO_ANNOUNCEMENT
     peer_record: ClusterRecord | None = None  # from a peer, while an ephemeral node is not admitted
-    _stale: bool = True  # whether `view` must be read again
-    _calls: int = 0
-    _pending: Request | None = None
-    _retries: int = 0
-    _stop: bool | None = None  # whether to leave the cluster; None unless the node is stopping
+    calls: Calls = field(default_factory=Calls)
+    leaves: bool | None = None  # whether to leave the cluster; None unless the node is stopping
 
     def __post_init__(self) -> None:
         self.lease = Lease(self.config.lease_s, self.timers)
@@ -123,7 +124,7 @@ class Knowledge:
     @property
     def registered(self) -> bool:
         """True while the store has this process as a member."""
-        return self.registration.registered and self._stop is None
+        return self.registration.registered and self.leaves is None
 
     @property
     def member_state(self) -> MembershipState:
@@ -155,7 +156,8 @@ class Knowledge:
         )
 
     @property
-    def _may_run_unconfirmed(self) -> bool:
+    def may_run_unconfirmed(self) -> bool:
+        """True if the program may run before the store has admitted the starting node."""
         if self.state is not NodeState.STARTING:
             return False
         if self.peer_record is not None:
@@ -165,7 +167,7 @@ class Knowledge:
     @property
     def is_unconfirmed(self) -> bool:
         """True while the program runs although the store has not yet admitted the started node."""
-        return self.switch.last is not None and self._may_run_unconfirmed
+        return self.switch.last is not None and self.may_run_unconfirmed
 
     @property
     def is_program_kept(self) -> bool:
@@ -198,7 +200,7 @@ class Knowledge:
         """
         starting = self.state is NodeState.STARTING
         may_serve = self.config.ephemeral and self.store_failed_s is not None
-        return not starting or self.config.continues or may_serve or self._may_run_unconfirmed
+        return not starting or self.config.continues or may_serve or self.may_run_unconfirmed
 
     @property
     def outlasts_wrong_settings(self) -> bool:
@@ -212,7 +214,7 @@ class Knowledge:
         return self.is_patient or bool(self.config.linger_ms and self.persisted_state.record)
 
     @property
-    def _confirmed_release(self) -> Version | None:
+    def confirmed_release(self) -> Version | None:
         """Return the release with which the store last accepted this node, for saving to disk.
 
         If the node restarts with that release, its program may run at once. If the result is None,
@@ -221,7 +223,7 @@ class Knowledge:
         known, registration = self.disk.newest.confirmed, self.registration
         if self.state is NodeState.STARTING or not self.config.may_start_unconfirmed:
             return known
-        if self._stop or not registration.registered:  # mutant: R20 left
+        if self.leaves or not registration.registered:  # mutant: R20 left
             return None
         if registration.member_state is MembershipState.STANDBY:
             return None
@@ -307,3 +309,77 @@ class Knowledge:
             and known is not None
             and record.generation == known.generation
         )
+
+    @property
+    def facts(self) -> NodeFacts:
+        """What the store is to be told about this node."""
+        return NodeFacts(
+            self.config,
+            self.persisted_state,
+            self.operating,
+            self._is_draining,
+            self.failure or self.switch.running or self.contracted or self.uncontracted,
+            reported_health(self.config, self.health, self.view.record if self.view else None),
+            self.preparation,
+            self.epoch_seen,
+            self.switch,
+            self.now_s,
+        )
+
+    @property
+    def _is_draining(self) -> bool:
+        """True while the program may still behave in a way that the cluster has moved on from.
+
+        That behaviour belongs to a previous acting version, or to a next version that was turned on
+        provisionally and then taken back. The result stays true until the program has switched, and
+        the operations that began before the switch have ended.
+        """
+        record = self.persisted_state.record
+        probation = record.probation if record is not None else None
+        may_be_on = (None, probation.version if probation is not None else None)
+        if owed_switch(self.switch, self.disk.newest) is not None:
+            return True
+        return self.switch.draining or self.provisional not in may_be_on  # mutant: R37 disk
+
+    @property
+    def may_operate(self) -> bool:
+        """True while the store counts this node as serving, and it is not stopping."""
+        return (
+            self.registration.registered
+            and self.registration.member_state is MembershipState.SERVING
+            and self.leaves is None
+        )
+
+    @property
+    def is_told_before_verification(self) -> bool:
+        """True if the store is not trusted yet, but another node has sent the acting version.
+
+        A store that may have lost writes can stay untrusted for as long as a member's lease lasts.
+        An ephemeral node (one in a container) does not wait that long, and uses the acting version
+        from the other node (R53).
+        """
+        return self.peer_record is not None and self.view is not None and not self.view.verified
+
+    def suspend(self, state: NodeState, reason: str, rule: str = "") -> list[Effect]:
+        """Enter a state in which the program does not serve."""
+        if state is not self.state:
+            self.state_since_s = self.now_s
+        self.state, self.reason, self.rule = state, reason, rule
+        return self.switch.stop(reason)
+
+    def clone(self, rng: Rng, timers: Timers) -> Membership:
+        """Return a copy of the node's membership state, so that a test can try other events on it.
+
+        The copy uses the given `rng` and `timers`, and does not affect the original.
+        """
+        clone = copy(self)
+        clone.rng, clone.timers = rng, timers
+        clone.lease, clone.switch, clone.disk = (
+            copy(self.lease),
+            copy(self.switch),
+            copy(self.disk),
+        )
+        clone.registration, clone.calls = copy(self.registration), copy(self.calls)
+        clone.lease.timers = clone.disk.timers = timers
+        clone.disk.rng = rng
+        return clone

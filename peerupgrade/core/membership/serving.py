@@ -16,8 +16,7 @@ members must run a release before it is activated (R50).
 
 from __future__ import annotations
 
-from peerupgrade.core.membership.knowledge import NodeState
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.switching import incompatibility
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Behaviour, Version

@@ -13,21 +13,12 @@ about it is in `following`.
 
 from __future__ import annotations
 
-from copy import copy
-
 from msgspec.structs import replace
 
-from peerupgrade.core.membership.following import Following
-from peerupgrade.core.membership.knowledge import NodeState
-from peerupgrade.core.membership.switching import (
-    reason_to_stop,
-)
-from peerupgrade.core.messages.effects import (
-    Effect,
-    Emit,
-    Stopped,
-    Timer,
-)
+from peerupgrade.core.membership.following import Follower
+from peerupgrade.core.membership.knowledge import Membership, NodeState
+from peerupgrade.core.membership.switching import reason_to_stop
+from peerupgrade.core.messages.effects import Effect, Emit, Stopped, Timer
 from peerupgrade.core.messages.inputs import DetailsChanged, InstalledChanged
 from peerupgrade.core.messages.replies import (
     Admitted,
@@ -41,15 +32,7 @@ from peerupgrade.core.messages.replies import (
     Unverified,
     View,
 )
-from peerupgrade.core.messages.requests import (
-    Admit,
-    Attach,
-    Leave,
-    Report,
-    Request,
-)
-from peerupgrade.core.messages.timers import Timers
-from peerupgrade.core.model.chance import Rng
+from peerupgrade.core.messages.requests import Admit, Attach, Leave, Report, Request
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
@@ -58,13 +41,12 @@ from peerupgrade.core.model.schemes import are_compatible
 from peerupgrade.core.model.versions import Version, same_text
 from peerupgrade.core.refusals import VERSION_RULES, replaced_message, version_message
 
-_RETRY_S = (0.1, 2.0)
 DRAINED = "drained for its upgrade"
 _OF_A_LOST_RECORD = (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
 _NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
-class Membership(Following):
+class Session:
     """Keeps a node registered in the store, and its program at the acting version.
 
     It joins the cluster, renews the node's lease, reports the node's state, and stops the node from
@@ -73,24 +55,8 @@ class Membership(Following):
     saving its state.
     """
 
-    __slots__ = ()
-
-    def clone(self, rng: Rng, timers: Timers) -> Membership:
-        """Return a copy of the node's membership state, so that a test can try other events on it.
-
-        The copy uses the given `rng` and `timers`, and does not affect the original.
-        """
-        clone = copy(self)
-        clone.rng, clone.timers = rng, timers
-        clone.lease, clone.switch, clone.disk = (
-            copy(self.lease),
-            copy(self.switch),
-            copy(self.disk),
-        )
-        clone.registration = copy(self.registration)
-        clone.lease.timers = clone.disk.timers = timers
-        clone.disk.rng = rng
-        return clone
+    def __init__(self, membership: Membership) -> None:
+        self._own, self.follower = membership, Follower(membership)
 
     # --- inputs -----------------------------------------------------------------------------------
 
@@ -99,21 +65,23 @@ class Membership(Following):
 
         If the disk has a token that the store never admitted, that token is used again.
         """
-        self.state_since_s = self.now_s
-        if self.config.ephemeral:
-            self.lease.expect_return(self.now_s)
+        own = self._own
+        own.state_since_s = own.now_s
+        if own.config.ephemeral:
+            own.lease.expect_return(own.now_s)
         if (
-            self.persisted_state.token
-            and self.persisted_state.admitted_token != self.persisted_state.token
+            own.persisted_state.token
+            and own.persisted_state.admitted_token != own.persisted_state.token
         ):
-            return self.disk.save(self.persisted_state)
-        return self.disk.begin_new_start(self.persisted_state.confirmed)
+            return own.disk.save(own.persisted_state)
+        return own.disk.begin_new_start(own.persisted_state.confirmed)
 
     def subscribed(self, now: float) -> list[Effect]:
         """Read the store after subscribing to its broadcasts, in case earlier ones were missed."""
-        self._stale = self.registration.renew = True
-        self._retries = 0
-        return self.request_next(now)
+        own = self._own
+        own.calls.must_read = own.registration.renew = True
+        own.calls.forget_failures()
+        return self.follower.request_next(now)
 
     def receive_record(
         self, now: float, record: ClusterRecord, *, by_gossip: bool = False
@@ -123,19 +91,20 @@ class Membership(Following):
         If the record may come from another store than the one that confirmed this node, for example
         after a failover, the node reads the store instead.
         """
-        if not self.accepts_record(record):
-            self._stale = True
-            return self.request_next(now)
-        if self.view is None or self.view.record is None or is_newer(record, self.view.record):
-            self.view, self.is_hearsay = View(record, record.identity), by_gossip
-            if by_gossip and record.rollout is not None and record.rollout.turn_of(self.config.id):
-                self._stale = True  # only the store's word can take this node down (R57)
-        elif not by_gossip and not is_newer(self.view.record, record):
-            self.is_hearsay = False
-        effects = self._suspend_if_left_behind() + self._save_record(record)
-        if self.announcement.is_of(record):
+        own = self._own
+        if not own.accepts_record(record):
+            own.calls.must_read = True
+            return self.follower.request_next(now)
+        if own.view is None or own.view.record is None or is_newer(record, own.view.record):
+            own.view, own.is_hearsay = View(record, record.identity), by_gossip
+            if by_gossip and record.rollout is not None and record.rollout.turn_of(own.config.id):
+                own.calls.must_read = True  # only the store's word can take this node down (R57)
+        elif not by_gossip and not is_newer(own.view.record, record):
+            own.is_hearsay = False
+        effects = self._suspend_if_left_behind() + self.follower.save_record(record)
+        if own.announcement.is_of(record):
             return effects  # the store need not learn of it
-        return effects + self.request_next(now)
+        return effects + self.follower.request_next(now)
 
     def receive_peer_record(self, record: ClusterRecord) -> list[Effect]:
         """Learn the acting version from another node, because the store does not answer (R53).
@@ -143,13 +112,13 @@ class Membership(Following):
         `record` is that node's cluster record. The program may then run at the acting version in
         that record before the store has admitted this node.
         """
-        return self._prepare_unconfirmed() if self._keep_peer_record(record) else []
+        return self.follower.prepare_unconfirmed() if self._keep_peer_record(record) else []
 
     def _keep_peer_record(self, record: ClusterRecord) -> bool:
-        known = self.peer_record
+        known = self._own.peer_record
         if record.acting is None or (known is not None and not is_same_and_newer(record, known)):
             return False
-        self.peer_record = record
+        self._own.peer_record = record
         return True
 
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
@@ -158,15 +127,16 @@ class Membership(Following):
         The broadcast names a member and the number of its registration (`incarnation`); both must
         be this node's. An excluded registration never operates again (S8).
         """
+        own = self._own
         if (
-            node_id != self.config.id
-            or incarnation != self.newest_incarnation
-            or not self.registration.registered
+            node_id != own.config.id
+            or incarnation != own.newest_incarnation
+            or not own.registration.registered
         ):
             return []
-        self.registration.registered = False
+        own.registration.registered = False
         effects = self._excluded("it was excluded; start it again")
-        return effects + self.request_next(self.now_s)
+        return effects + self.follower.request_next(own.now_s)
 
     def receive_replacement(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
         """Handle a broadcast that a newer process has registered under a member's name.
@@ -175,17 +145,18 @@ class Membership(Following):
         If both are this node's, the node sends the store a report, whose reply shows whether it was
         really replaced.
         """
-        me = (self.config.id, self.newest_incarnation)
+        own = self._own
+        me = (own.config.id, own.newest_incarnation)
         return (
             self.renew_lease(now)
-            if self.registration.registered and me == (node_id, incarnation)
+            if own.registration.registered and me == (node_id, incarnation)
             else []
         )
 
     def read_again(self, now: float) -> list[Effect]:
         """Read the store, because it may have lost writes, or a broadcast was missed."""
-        self._stale = True
-        return self.request_next(now)
+        self._own.calls.must_read = True
+        return self.follower.request_next(now)
 
     def installed_changed(self, now: float, found: InstalledChanged) -> list[Effect]:
         """Handle newly installed software: ask the store to admit the node with its versions.
@@ -193,58 +164,61 @@ class Membership(Following):
         If the node must not operate with the new software before that admission, it is suspended
         first.
         """
-        installed, lowest, before = found.installed, found.lowest, self.config
+        own = self._own
+        installed, lowest, before = found.installed, found.lowest, own.config
         scheme = found.scheme or before.scheme
-        self.config = replace(before, installed=installed, lowest=lowest, scheme=scheme)
-        if self.config == before and same_text(installed, before.installed):  # mutant: R35b
+        own.config = replace(before, installed=installed, lowest=lowest, scheme=scheme)
+        if own.config == before and same_text(installed, before.installed):  # mutant: R35b
             return []
-        if self.registration.member_state is MembershipState.AWAY:
+        if own.registration.member_state is MembershipState.AWAY:
             # The new versions are reported at once (R31), but admitted only when the node returns
             # (R26).
-            return self.request_next(now)
-        self.registration.request_admission()
-        if self.state is NodeState.REFUSED:
-            self.state, self.refusal = NodeState.SUSPENDED, None
-        operates = bool(self.operating or self.switch.switching)
+            return self.follower.request_next(now)
+        own.registration.request_admission()
+        if own.state is NodeState.REFUSED:
+            own.state, own.refusal = NodeState.SUSPENDED, None
+        operates = bool(own.operating or own.switch.switching)
         reason = reason_to_stop(
-            self.config,
-            self.persisted_state.record,
+            own.config,
+            own.persisted_state.record,
             operates=operates,
             supports_less=lowest > before.lowest,
         )
         if not reason:
-            return self.request_next(now)
+            return self.follower.request_next(now)
         # mutant: R20e
-        self.switch.switching = None  # its callbacks belong to the previous software
-        return self._suspend(NodeState.SUSPENDED, reason) + self.request_next(now)
+        own.switch.switching = None  # its callbacks belong to the previous software
+        return own.suspend(NodeState.SUSPENDED, reason) + self.follower.request_next(now)
 
     def details_changed(self, now: float, found: DetailsChanged) -> list[Effect]:
         """Send a new address or new labels of this node to the store, if they have changed."""
-        config = self.config
+        own = self._own
+        config = own.config
         address = config.address if found.address is None else found.address
         labels = config.labels if found.labels is None else found.labels
         gossip = config.gossip if found.gossip is None else found.gossip
         if (address, labels, gossip) == (config.address, config.labels, config.gossip):
             return []
-        self.config = replace(config, address=address, labels=labels, gossip=gossip)
-        registration = self.registration
+        own.config = replace(config, address=address, labels=labels, gossip=gossip)
+        registration = own.registration
         # R26: a member that is away is admitted, and so shows the details, when it returns.
         if registration.registered and registration.member_state is not MembershipState.AWAY:
             registration.request_admission()
-        return self.request_next(now)
+        return self.follower.request_next(now)
 
     def set_away(
         self, now: float, away: bool, reason: str = "taken out of service"
     ) -> list[Effect]:
         """Take the node out of service while its software is replaced, or let it return (R26)."""
-        registration, state = self.registration, self.registration.member_state
+        own = self._own
+        registration, state = own.registration, own.registration.member_state
         is_standby = registration.registered and state is MembershipState.STANDBY  # mutant: R31l
         if away and (is_standby or state is MembershipState.SERVING):
             registration.member_state = MembershipState.AWAY
-            return self._suspend(NodeState.AWAY, reason) + self.request_next(now)
+            return own.suspend(NodeState.AWAY, reason) + self.follower.request_next(now)
         if not away and state is MembershipState.AWAY:
             registration.request_admission()
-            return self.request_next(now)
+            return self.follower.request_next(now)
         return []
 
     def stop(self, now: float, leave: bool) -> list[Effect]:
@@ -254,34 +228,36 @@ class Membership(Following):
         the cluster still waits for it. During its own upgrade a node never leaves, because the
         rollout would end without it.
         """
-        if self._stop is not None:
+        own = self._own
+        if own.leaves is not None:
             return []
-        progress = self.disk.newest.turn_progress
+        progress = own.disk.newest.turn_progress
         in_turn = progress is not None and not progress.is_over
-        self._stop = leave and not in_turn  # mutant: R26w
-        effects = self._suspend(NodeState.STOPPED, "it is stopping")
-        if not self.registration.registered:
+        own.leaves = leave and not in_turn  # mutant: R26w
+        effects = own.suspend(NodeState.STOPPED, "it is stopping")
+        if not own.registration.registered:
             return [*effects, Stopped()]
-        return effects + self.request_next(now)
+        return effects + self.follower.request_next(now)
 
     def renew_lease(self, now: float) -> list[Effect]:
         """Renew the node's lease, by sending the store a report even if nothing has changed."""
-        self.registration.renew = True
-        return self.request_next(now)
+        self._own.registration.renew = True
+        return self.follower.request_next(now)
 
     def check_in(self, now: float) -> list[Effect]:
         """Show the store that this node is alive, by a report even if nothing has changed."""
-        if not self.config.check_in_s or not self.registered:
+        if not self._own.config.check_in_s or not self._own.registered:
             return []
         return self._postpone_check_in(now) + self.renew_lease(now)
 
     def _postpone_check_in(self, now: float) -> list[Effect]:
-        interval_s = self.config.check_in_s
-        return [self.timers.set(Timer.CHECK_IN, now + interval_s)] if interval_s else []
+        interval_s = self._own.config.check_in_s
+        return [self._own.timers.set(Timer.CHECK_IN, now + interval_s)] if interval_s else []
 
     def check_lease(self, now: float) -> list[Effect]:
         """Stop serving and ask to join again, if the node's lease has run out unrenewed (R6)."""
-        if not self.registration.registered or not self.lease.has_lapsed(now):  # mutant: R6
+        own = self._own
+        if not own.registration.registered or not own.lease.has_lapsed(now):  # mutant: R6
             return []
         return self._start_over("its lease lapsed before the store confirmed it")
 
@@ -293,15 +269,17 @@ class Membership(Following):
         `call` is the number of the answered request; replies to earlier requests are ignored.
         `asked_s` is when the request was sent; a renewed lease counts from that time.
         """
-        if call != self._calls or self._pending is None:
+        own = self._own
+        request = own.calls.end(call)
+        if request is None:
             return []
-        request, self._pending = self._pending, None
         if isinstance(reply, Failed):
             # The report may have been a check-in, which nothing else would repeat.
-            self.registration.renew |= isinstance(request, Report) and bool(self.config.check_in_s)
+            own.registration.renew |= isinstance(request, Report) and bool(own.config.check_in_s)
             return self._store_failed(now, reply)
-        self._retries, self.store_failure, self.store_failed_s = 0, "", None
-        if self._stop is not None:
+        own.calls.forget_failures()
+        own.store_failure, own.store_failed_s = "", None
+        if own.leaves is not None:
             return self._last_request_replied(now, request)
         self._update_view(reply)
         left_behind = self._suspend_if_left_behind()
@@ -319,21 +297,22 @@ class Membership(Following):
             case _:
                 effects = []
         if isinstance(reply, Admitted | Attached | Done):
-            self.checked_in_s = now
+            own.checked_in_s = now
             effects += self._postpone_check_in(now)
-        effects += self.save_known_record()
-        if self.view is not None and self.view.verified:
-            effects += self._adopt_acting_version()
-        elif self._is_told_before_verification and not self.failure:  # a timer repeats a failure
-            effects += self._prepare_unconfirmed()
-        lease = self.lease.set_timers(now) if self.registration.registered else []
-        return left_behind + effects + lease + self.request_next(now)
+        effects += self.follower.save_known_record()
+        if own.view is not None and own.view.verified:
+            effects += self.follower.adopt_acting_version()
+        elif own.is_told_before_verification and not own.failure:  # a timer repeats a failure
+            effects += self.follower.prepare_unconfirmed()
+        lease = own.lease.set_timers(now) if own.registration.registered else []
+        return left_behind + effects + lease + self.follower.request_next(now)
 
     def _update_view(self, reply: Reply) -> None:
         """Remember the cluster record that came with a reply, as the latest state of the store."""
+        own = self._own
         match reply:
             case View():
-                self.view, self._stale, self.is_hearsay = reply, False, False
+                own.view, own.calls.must_read, own.is_hearsay = (reply, False, False)
             case (
                 Admitted()
                 | Attached()
@@ -343,10 +322,10 @@ class Membership(Following):
                 | Unverified()
                 | Conflict()
             ):
-                self.view, self._stale, self.is_hearsay = reply.view, False, False
+                own.view, own.calls.must_read, own.is_hearsay = (reply.view, False, False)
             case _:
                 pass
-        if self.config.is_worker and self.view is not None and not self.view.verified:
+        if own.config.is_worker and own.view is not None and not own.view.verified:
             self._take_readable_record()  # mutant: R53 unverified
 
     def _suspend_if_left_behind(self) -> list[Effect]:
@@ -355,146 +334,152 @@ class Membership(Following):
         That happens if the store has lost the node's registration, and the node was cut off for too
         long to register again (R17).
         """
-        record = self.view.record if self.view else None
-        operating = self.operating
+        own = self._own
+        record = own.view.record if own.view else None
+        operating = own.operating
         if record is None or record.data is None or operating is None or record.data <= operating:
             return []
         if (  # mutant: R17d
-            self.persisted_state.record is not None
-            and record.acting_order < self.persisted_state.record.acting_order
+            own.persisted_state.record is not None
+            and record.acting_order < own.persisted_state.record.acting_order
         ):
             return []  # the store has lost a downgrade, which this node restores
-        self.registration.end()
+        own.registration.end()
         reason = f"the cluster settled at {record.data} without it"
-        return self._suspend(NodeState.SUSPENDED, reason)
+        return own.suspend(NodeState.SUSPENDED, reason)
 
     def _store_failed(self, now: float, failed: Failed) -> list[Effect]:
-        self.store_failure = str(failed)
-        self._stale = True
-        if self.store_failed_s is None:
-            self.store_failed_s = now
-        self._retries += 1
-        low, high = _RETRY_S
-        wait_s = min(high, low * 2 ** min(self._retries, 10)) * self.rng.uniform(0.5, 1.0)
-        retry = self.timers.set(Timer.RETRY_STORE, now + wait_s)
+        own = self._own
+        own.store_failure = str(failed)
+        if own.store_failed_s is None:
+            own.store_failed_s = now
+        wait_s = own.calls.back_off(own.rng)
+        retry = own.timers.set(Timer.RETRY_STORE, now + wait_s)
         self._take_readable_record()  # mutant: R53 full
-        return [retry, *self._prepare_unconfirmed()]
+        return [retry, *self.follower.prepare_unconfirmed()]
 
     def _take_readable_record(self) -> None:
         """Use the record of a store that can be read but admits nobody, as if a peer had sent it.
 
         That is so while the store is full, or is checked after a restart (R53).
         """
-        record = self.view.record if self.view is not None else None
-        is_starting = self.config.ephemeral and self.state is NodeState.STARTING
-        if is_starting and record is not None and are_compatible(self.config.scheme, record.scheme):
+        own = self._own
+        record = own.view.record if own.view is not None else None
+        is_starting = own.config.ephemeral and own.state is NodeState.STARTING
+        if is_starting and record is not None and are_compatible(own.config.scheme, record.scheme):
             self._keep_peer_record(record)
 
     def _last_request_replied(self, now: float, request: Request) -> list[Effect]:
         away = isinstance(request, Report) and request.membership is MembershipState.AWAY
-        if isinstance(request, Leave) or (away and not self._stop):
-            self.registration.registered = False
+        if isinstance(request, Leave) or (away and not self._own.leaves):
+            self._own.registration.registered = False
             return [Stopped()]
-        return self.request_next(now)  # the reply belongs to an earlier request
+        return self.follower.request_next(now)  # the reply belongs to an earlier request
 
     def _admitted(self, request: Request, reply: Admitted, asked_s: float) -> list[Effect]:
-        record, disk = reply.view.record, self.disk
+        own = self._own
+        record, disk = reply.view.record, own.disk
         assert record is not None
         assert isinstance(request, Admit)
         if request.token != disk.newest.token:
             return disk.adopt_token(request.token)
-        in_upgrade = self.is_in_upgrade
-        is_new = self.registration.admitted(
-            request, reply, self.config, self.incarnation, in_upgrade=in_upgrade
+        in_upgrade = own.is_in_upgrade
+        is_new = own.registration.admitted(
+            request, reply, own.config, own.incarnation, in_upgrade=in_upgrade
         )
-        self.lease.renew(asked_s)
+        own.lease.renew(asked_s)
         serves = reply.membership is MembershipState.SERVING
         effects = [] if serves else self._enter_standby(reply.rule, record)
         if in_upgrade:
-            effects = self._suspend(NodeState.AWAY, DRAINED)
+            effects = own.suspend(NodeState.AWAY, DRAINED)
         if not is_new:
             return effects
-        if self.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program
-            self.switch.switching = None
+        if own.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program
+            own.switch.switching = None
         effects.append(_admission_event(reply, request.installed))
-        confirmed = request.installed if serves and self.config.may_start_unconfirmed else None
-        state = self._with_admission(reply.incarnation, request.token)
+        confirmed = request.installed if serves and own.config.may_start_unconfirmed else None
+        state = self.follower.with_admission(reply.incarnation, request.token)
         state = replace(state, confirmed=confirmed)
-        return effects + disk.save(self._with_record(state, record))
+        return effects + disk.save(self.follower.with_record(state, record))
 
     def _enter_standby(self, rule: str, record: ClusterRecord) -> list[Effect]:
         """Stop operating, because the store has registered the node but does not let it serve.
 
         `rule` names the reason. If that concerns the node's versions, it is logged once.
         """
-        announced = self.state is NodeState.STANDBY and self.rule == rule
-        effects = self._suspend(NodeState.STANDBY, rule_text(rule), rule)
+        own = self._own
+        announced = own.state is NodeState.STANDBY and own.rule == rule
+        effects = own.suspend(NodeState.STANDBY, rule_text(rule), rule)
         if rule not in VERSION_RULES or announced:
             return effects
-        config = self.config
+        config = own.config
         why, remedy = version_message(
             rule, record, config.id, config.installed, config.lowest, "does not operate"
         )
         return [*effects, Emit(EventName.ON_STANDBY, f"{why}; {remedy}", f"{why}. To do: {remedy}")]
 
     def _attached(self, request: Request, reply: Attached, asked_s: float) -> list[Effect]:
+        own = self._own
         assert isinstance(request, Attach)
-        member, disk = request.member, self.disk
+        member, disk = request.member, own.disk
         if not reply.view.verified and member.token != disk.newest.token:
             return disk.adopt_token(member.token)
-        if not self.registration.attached(member, reply.view):
+        if not own.registration.attached(member, reply.view):
             return []
-        self.lease.renew(asked_s)
+        own.lease.renew(asked_s)
         attached = Emit(
             EventName.ATTACHED,
             "the store may have lost writes",
             "The store has restarted or changed, and may have lost writes, so this node has sent it"
             " the state that it had saved.",
         )
-        state = self._with_admission(reply.incarnation, member.token)
+        state = self.follower.with_admission(reply.incarnation, member.token)
         return [attached] if state == disk.saved else [attached, *disk.save(state)]
 
     def _report_done(self, request: Request, reply: Done, asked_s: float) -> list[Effect]:
-        if isinstance(request, Report) and self.registration.registered:
-            self.registration.report_accepted(request, reply.view)
-            self.lease.renew(asked_s)
+        own = self._own
+        if isinstance(request, Report) and own.registration.registered:
+            own.registration.report_accepted(request, reply.view)
+            own.lease.renew(asked_s)
         return []
 
     def _refused(self, request: Request, reply: Refused) -> list[Effect]:
-        self.refusal = reply
-        self.registration.refused(request, reply.view, self.config)
+        own = self._own
+        own.refusal = reply
+        own.registration.refused(request, reply.view, own.config)
         if reply.rule == Rule.EXCLUDED:
-            if not self.registration.registered and self.operating is None:
-                self.registration.end()  # the refusal is about an earlier start
-                return self.disk.begin_new_start()
-            self.registration.registered = False
+            if not own.registration.registered and own.operating is None:
+                own.registration.end()  # the refusal is about an earlier start
+                return own.disk.begin_new_start()
+            own.registration.registered = False
             return self._excluded("it was excluded; start it again")
-        if reply.rule in _OF_A_LOST_RECORD and self.config.ephemeral:
+        if reply.rule in _OF_A_LOST_RECORD and own.config.ephemeral:
             return self._forget_record(reply.view)
         if reply.rule in _NOT_OF_THIS_STORE:
             # It is no member of this store, and must not follow its records (R24).
-            self.registration.registered = False
+            own.registration.registered = False
         # A node that has operated waits for admission. Any other node ends with an error.
-        patient = self.switch.has_operated or self.registration.admit_again
-        patient |= self.config.ephemeral and self.config.has_own_program  # it may serve already
+        patient = own.switch.has_operated or own.registration.admit_again
+        patient |= own.config.ephemeral and own.config.has_own_program  # it may serve already
         state = NodeState.SUSPENDED if patient else NodeState.REFUSED
-        announced = self.rule == reply.rule
-        effects = self._suspend(state, rule_text(reply.rule), reply.rule)
+        announced = own.rule == reply.rule
+        effects = own.suspend(state, rule_text(reply.rule), reply.rule)
         if reply.rule != Rule.NAME_TAKEN or not patient or announced:
             return effects
-        config = self.config
+        config = own.config
         why, remedy = replaced_message(config.id, config.address, reply.other)
         return [*effects, Emit(EventName.SUPERSEDED, f"{why}; {remedy}", f"{why}. To do: {remedy}")]
 
     def _not_member(self, reply: NotMember) -> list[Effect]:
-        if not self.registration.registered:
+        own = self._own
+        if not own.registration.registered:
             # mutant: R9c
             return []  # requested before the lease lapsed; a new admission follows anyway
-        self.registration.end()
+        own.registration.end()
         tombstone = reply.tombstone
-        if tombstone is not None and tombstone.incarnation == self.incarnation:
+        if tombstone is not None and tombstone.incarnation == own.incarnation:
             return self._excluded(f"excluded by {tombstone.by}: {tombstone.reason}")
-        return self._suspend(NodeState.SUSPENDED, "its registration is gone from the store")
+        return own.suspend(NodeState.SUSPENDED, "its registration is gone from the store")
 
     def _excluded(self, reason: str) -> list[Effect]:
         """Stop serving, because this node was removed ("excluded") from the cluster.
@@ -502,16 +487,18 @@ class Membership(Following):
         No operator restarts an ephemeral node, one in a container. So such a node joins again by
         itself, as if newly started.
         """
-        if not self.config.ephemeral or self._stop is not None:
-            return self._suspend(NodeState.EXCLUDED, reason)
+        own = self._own
+        if not own.config.ephemeral or own.leaves is not None:
+            return own.suspend(NodeState.EXCLUDED, reason)
         return self._start_over("it was excluded, and joins as a new incarnation")
 
     def _start_over(self, reason: str) -> list[Effect]:
         """Suspend the node, give up its registration, and join again as if newly started."""
-        self.registration.end()
-        if self.store_failed_s is None:
-            self.lease.expect_return(self.now_s)
-        return self._suspend(NodeState.SUSPENDED, reason) + self.disk.begin_new_start()
+        own = self._own
+        own.registration.end()
+        if own.store_failed_s is None:
+            own.lease.expect_return(own.now_s)
+        return own.suspend(NodeState.SUSPENDED, reason) + own.disk.begin_new_start()
 
     def _forget_record(self, view: View) -> list[Effect]:
         """Drop the cluster record on this node's disk, and join the store's cluster afresh.
@@ -519,15 +506,16 @@ class Membership(Following):
         An ephemeral node, one in a container, does so if the store has lost the record that the
         node had saved.
         """
-        known, stored = self.persisted_state.record, view.record
+        own = self._own
+        known, stored = own.persisted_state.record, view.record
         effects: list[Effect] = []
         if known and stored and known.acting and stored.acting and stored.acting < known.acting:
             fall = f"from {known.acting} to {stored.acting}"
             sentence = f"The acting version fell {fall}, because the store has lost writes."
             effects.append(Emit(EventName.FELL, fall, sentence))
-        self.registration.end()
-        effects += self._suspend(NodeState.SUSPENDED, "the store has lost the record that it knows")
-        return effects + self.disk.forget_record()
+        own.registration.end()
+        effects += own.suspend(NodeState.SUSPENDED, "the store has lost the record that it knows")
+        return effects + own.disk.forget_record()
 
 
 def _admission_event(reply: Admitted, installed: Version) -> Emit:

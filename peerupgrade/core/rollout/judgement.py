@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from peerupgrade.core.membership.health import WORSE, Prober
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, MeasureChecks, Timer
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.checks import Check, Sample, judge

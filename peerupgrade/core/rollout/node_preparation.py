@@ -11,7 +11,8 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.following import Follower
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, RunTurnStep, StopTurnStep, TurnStepOrder
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
@@ -71,7 +72,7 @@ class NodePreparation:
         state = TurnState.ENDED if outcome is StepOutcome.DONE else TurnState.FAILED
         self.membership.preparation = replace(order.progress, state=state, note=note)
         event = step_event(TurnStep.PREPARE, outcome, note)
-        return [event, *self.membership.request_next(now)]
+        return [event, *Follower(self.membership).request_next(now)]
 
 
 def _is_for(progress: TurnProgress | None, turn: Turn | None) -> bool:

@@ -31,8 +31,10 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.health import EXITS_MAX, Prober
-from peerupgrade.core.membership.session import DRAINED, Membership
+from peerupgrade.core.membership.knowledge import Membership
+from peerupgrade.core.membership.session import DRAINED, Session
 from peerupgrade.core.messages.effects import (
     Effect,
     Emit,
@@ -338,7 +340,7 @@ class NodeUpgrade:
             case TurnStep.LEAVE:
                 if self.membership.is_out_of_service:  # mutant: R26t
                     return self._next_step(progress, abandoned=abandoned)
-                return self.membership.set_away(now, True, DRAINED)
+                return Session(self.membership).set_away(now, True, DRAINED)
             case TurnStep.RETURN:
                 return self._return(now, progress, abandoned=abandoned)
             case _:
@@ -409,7 +411,7 @@ class NodeUpgrade:
         if self._requested_return_as == now_as:
             return []  # already requested, and nothing has changed since
         self._requested_return_as = now_as
-        return membership.set_away(now, False)
+        return Session(membership).set_away(now, False)
 
     def _cannot_return(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         """End this node's upgrade unsuccessfully, because its release is below the acting version.
@@ -467,7 +469,7 @@ class NodeUpgrade:
             return []
         waits = f"{progress.step} waits: {note}"
         event = [Emit(EventName.STEP, waits, f"The step {waits}")] if note else []
-        return [*event, *self.membership.save_turn_progress(replace(progress, note=note))]
+        return [*event, *Follower(self.membership).save_turn_progress(replace(progress, note=note))]
 
     def step_ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
@@ -541,7 +543,7 @@ class NodeUpgrade:
         )
         comes_back = progress.step is TurnStep.RETURN and progress.state is TurnState.RUNNING
         probes = self.prober.reset() if comes_back else []  # the program may have been replaced
-        return [*probes, *self.membership.save_turn_progress(progress)]
+        return [*probes, *Follower(self.membership).save_turn_progress(progress)]
 
 
 def _attempt_key(progress: TurnProgress) -> tuple[str, TurnStep, int]:

@@ -8,8 +8,8 @@ without one, as it would in a new container.
 
 from __future__ import annotations
 
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.serving import is_held_out
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.runtime.forks.shared_file import SharedFile

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.posix import require_posix
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
@@ -158,7 +158,7 @@ class Run:
         core = await declared.make_core(ports, has_startup=has_startup)
         # The process that made the memory may restart its node much later, when it is outdated.
         if self._parent and self._memory and (told := self._memory.recall()):
-            core.membership.receive_peer_record(told)  # it has no effects before the start
+            core.session.receive_peer_record(told)  # it has no effects before the start
         self.guards.attach(ports.clock.now_s, self._are_children_drained)
         driver = Driver(core, ports, declared.application, self.guards, self._after_input)
         waiters = Waiters()

@@ -14,7 +14,7 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.inputs import Input, ProgramChanged, ProgramState
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot

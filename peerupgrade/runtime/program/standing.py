@@ -9,8 +9,8 @@ from math import inf
 
 from msgspec import Struct
 
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.serving import is_returning, last_behaviour, serving_behaviour
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.model.versions import Behaviour
 
 

@@ -30,10 +30,11 @@ from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.membership.announcement import Announcement
+from peerupgrade.core.membership.calls import Calls
 from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.registration import Registration
-from peerupgrade.core.membership.session import Membership
 from peerupgrade.core.membership.switching import OperatingState
 from peerupgrade.core.messages.broadcasts import MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import PersistedState, RunHooks
@@ -178,7 +179,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         MemberChanged.id, MasterHeartbeat.members,
         Membership.rng, Membership.timers, Membership.lease, Membership.reason, Membership.rule,
         Membership.refusal, Membership.store_failure, Membership.store_failed_s, Membership.now_s,
-        Membership.state_since_s, Membership._calls, Membership._retries, Registration.reported,
+        Membership.state_since_s, Calls._number, Calls._retries, Registration.reported,
         Registration.refused_at,
         Persistence.saved, Persistence.rng, Persistence.timers,
         OperatingState.attempt, OperatingState.failures, OperatingState.raised_revision,

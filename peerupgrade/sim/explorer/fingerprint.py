@@ -185,7 +185,7 @@ def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
         case Requester.MASTERSHIP:
             return node.mastership._round == call
         case Requester.MEMBERSHIP:
-            return node.membership._calls == call
+            return node.membership.calls._number == call
         case _:
             return node.master._calls == call
 

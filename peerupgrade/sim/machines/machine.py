@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from peerupgrade.core.membership.session import Membership
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.broadcasts import MemberMessage
 from peerupgrade.core.messages.effects import PersistedState, Timer
 from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
