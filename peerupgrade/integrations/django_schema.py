@@ -54,6 +54,8 @@ def in_database_thread(function: Callable[..., _T], *args: object) -> asyncio.Fu
 
     def call() -> _T:
         try:
+            if apps.ready:
+                _avoid_pools()
             with boundary():
                 return function(*args)
         finally:
@@ -61,6 +63,18 @@ def in_database_thread(function: Callable[..., _T], *args: object) -> asyncio.Fu
                 connections.close_all()
 
     return in_thread(call)
+
+
+def _avoid_pools() -> None:
+    """Give this thread connections of its own, instead of those from Django's pool.
+
+    Under `gunicorn --preload`, the pool would open before the fork, and all workers would then
+    read each other's answers from the same sockets.
+    """
+    for alias, given in connections.settings.items():
+        options = dict(given["OPTIONS"])
+        if options.pop("pool", None):
+            connections[alias].settings_dict = given | {"OPTIONS": options}
 
 
 def post_deploy_migrations(database: str) -> list[Migration]:
@@ -203,7 +217,7 @@ def _lock(connection: Any) -> Iterator[bool]:
             _execute(connection, f"UPDATE django_migrations SET app = app WHERE {first}")  # noqa: S608
             yield True
         return
-    with closing(connections.create_connection(connection.alias)) as holder:
+    with closing(connection.copy()) as holder:
         holder.set_autocommit(False)
         if holder.vendor == "postgresql":
             # A lasting snapshot would keep a concurrent index waiting for this transaction.

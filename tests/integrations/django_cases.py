@@ -254,6 +254,14 @@ async def test_a_database_that_is_down_does_not_stop_the_start(project, monkeypa
     await project.applies("drop_a")
 
 
+async def test_no_pool_is_opened_that_forked_workers_would_share(project, monkeypatch):
+    monkeypatch.setitem(connections.settings["default"]["OPTIONS"], "pool", True)
+    project.drop("a")
+    await project.start("new")
+    await project.applies("drop_a")
+    assert not getattr(connection, "_connection_pools", None)
+
+
 async def test_a_standalone_node_never_touches_the_database(monkeypatch):
     monkeypatch.delattr(django_post_deploy, "schema")
     node = Node(Settings(ephemeral=True, changes=[]))
