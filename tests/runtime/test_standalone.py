@@ -163,8 +163,8 @@ def test_acting_at_closes_later_gates_in_all_threads(node, starts, request):
 
 
 def test_acting_at_refuses_what_the_release_cannot_do(node):
-    with pytest.raises(VersionError, match="titels"):
-        acting_at(node, "titels")
+    with pytest.raises(VersionError, match="title-typo"):
+        acting_at(node, "title-typo")
     numbered = Node(Settings(standalone=True, installed="3.0", lowest_supported="2.0"))
     for version in ("1.0", "4.0"):
         with pytest.raises(VersionError, match=r"from 2\.0 to 3\.0"):
