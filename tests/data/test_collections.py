@@ -296,7 +296,7 @@ async def test_a_connection_that_breaks_is_one_error_for_everything_under_way_on
     node = await cluster.start("a", "1.0", register_1)
     notes = node.collection("notes")
     await notes.put("k", "text")
-    lane = node._internals.started.ports.store._store._data._lanes[0]
+    lane = node._internals.started.ports.store._store._data._small
     async with lane.use("wait") as line:
         waiting = asyncio.create_task(lane_read(lane))
         await asyncio.sleep(0.05)

@@ -3,12 +3,19 @@
 A request drops the connection if it is lost, or if another server may be the primary now. The next
 request opens a new one. The old connection is closed after its last request, so that earlier
 requests can still be answered.
+
+Small plans of providers allow few connections, which the application needs, too. So a connection
+that is not always needed is closed when it is idle, and if it cannot be opened, its requests use
+another one that is open.
 """
 
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from math import inf
 
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError, explained
@@ -17,6 +24,8 @@ from peerupgrade.adapters.redis.url import StoreUrl
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 
 _LOOK_UP_S = 2.0  # the primary is not looked up more often than this because it lacks replicas
+_IDLE_S = 20.0  # longer than the pause between the master's reads of the partitions
+_REFUSED_S = 5.0  # after a failure to connect, a spare connection is used for this long
 
 
 @dataclass(slots=True)
@@ -27,6 +36,7 @@ class Shared:
         client: The client that opened the connection.
         opened_s: When it was opened, by the clock of the event loop.
         requests: The number of requests that use it now.
+        used_s: When the last request ended, by `time.monotonic`.
         dropped: The error because of which new requests get another connection; None while they
             still get this one.
     """
@@ -35,7 +45,17 @@ class Shared:
     client: StoreClient
     opened_s: float
     requests: int = 0
+    used_s: float = field(default_factory=time.monotonic)
     dropped: Exception | None = None
+
+
+def _watch_idleness(shared: Shared) -> None:
+    """Close a connection as soon as no request has used it for `_IDLE_S`."""
+    left_s = _IDLE_S if shared.requests else shared.used_s + _IDLE_S - time.monotonic()
+    if left_s <= 0:
+        shared.line.lose(ConnectionAbortedError("the connection was idle"))
+    elif not shared.line.lost.done():
+        asyncio.get_running_loop().call_later(left_s, _watch_idleness, shared)
 
 
 class _Use:
@@ -65,17 +85,25 @@ class StoreClient:
         link: Finds the server and opens connections to it.
         timeout_s: The limit for each round trip.
         binary: Whether replies are bytes instead of text.
-
-    Attributes:
-        pending: The number of requests in progress.
+        closes_idle: Whether the connection is closed when no request has used it for a while.
+        spares: Returns other clients of the same server, whose open connections may be borrowed.
     """
 
-    def __init__(self, link: RedisLink, *, timeout_s: float, binary: bool = False) -> None:
+    def __init__(
+        self,
+        link: RedisLink,
+        *,
+        timeout_s: float,
+        binary: bool = False,
+        closes_idle: bool = False,
+        spares: Callable[[], Iterable[StoreClient]] = tuple,
+    ) -> None:
         self._link = link
         self._timeout_s = timeout_s
         self._binary = binary
         self._shared: Shared | None = None
-        self.pending = 0
+        self._closes_idle, self._spares = closes_idle, spares
+        self._borrows_until_s = -inf
         self._is_closed = False
         self._connecting: asyncio.Task[Shared] | None = None
 
@@ -113,13 +141,8 @@ class StoreClient:
         error messages, for example "read the history".
         """
         shared = self._shared
-        self.pending += 1
-        try:
-            if shared is None or shared.line.lost.done():
-                shared = await self._connect(doing)
-        except BaseException:
-            self.pending -= 1
-            raise
+        if shared is None or shared.line.lost.done():
+            shared = await self._connect_or_borrow(doing)
         shared.requests += 1
         return shared
 
@@ -129,8 +152,11 @@ class StoreClient:
         If `error` is a Redis or socket error, this raises a peerupgrade error in its place, which
         names the attempt (`doing`) and says what to do.
         """
+        if shared.client is not self:  # it was borrowed
+            await shared.client.end(shared, doing, error)
+            return
         shared.requests -= 1
-        self.pending -= 1
+        shared.used_s = time.monotonic()
         if isinstance(error, (*CONNECTION_ERRORS, PeerUpgradeError)) and not self._works(
             shared, error
         ):
@@ -153,6 +179,22 @@ class StoreClient:
             return asyncio.get_running_loop().time() < shared.opened_s + _LOOK_UP_S
         return not error.may_be_elsewhere
 
+    async def _connect_or_borrow(self, doing: str) -> Shared:
+        loop = asyncio.get_running_loop()
+        if loop.time() < self._borrows_until_s and (spare := self._spare()):
+            return spare
+        try:
+            return await self._connect(doing)
+        except UnavailableError:  # with TLS or a proxy, a full server cannot say that it is full
+            if (spare := self._spare()) is None:
+                raise
+            self._borrows_until_s = loop.time() + _REFUSED_S
+            return spare
+
+    def _spare(self) -> Shared | None:
+        lent = (client._shared for client in self._spares() if client.open_line)  # noqa: SLF001
+        return next(lent, None)
+
     async def _connect(self, doing: str) -> Shared:
         if self._shared is not None and self._shared.line.lost.done():  # while it was idle
             await self._drop(self._shared, self._shared.line.lost.result())
@@ -173,6 +215,8 @@ class StoreClient:
     async def _open(self) -> Shared:
         line = await self._link.connect(timeout_s=self._timeout_s, binary=self._binary)
         self._shared = Shared(line, self, asyncio.get_running_loop().time())
+        if self._closes_idle:
+            _watch_idleness(self._shared)
         return self._shared
 
     def _opened(self, attempt: asyncio.Task[Shared]) -> None:

@@ -11,9 +11,10 @@ The disadvantage is that the server does not expire documents. Instead, their he
 time: readers ignore expired documents, and every write removes a few of them. Readers use the clock
 of the store, whose offset from their own clock they measure.
 
-There are several connections, so that a large reply does not delay other requests. Each request
-uses the connection with the fewest pending requests. A partition of the shared data instead uses
-one of the connections to its server.
+There are two connections: one for pages of many documents, and one for all other requests, which a
+large page would delay. Neither waits for a reply before it sends the next request. If the server
+accepts no further connection, each stands in for the other, and the node's own for both. A
+partition of the shared data instead uses one of the connections to its server.
 
 Requests name a number of documents, but large documents would make a reply too long. So fewer are
 read if the last ones were large.
@@ -23,6 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -31,7 +33,7 @@ import msgspec
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Arg, Line
+from peerupgrade.adapters.redis.line import Arg, Commands
 from peerupgrade.adapters.redis.preflight import read_info
 from peerupgrade.adapters.redis.receipts import IDENTIFY, RedisReceipts
 from peerupgrade.adapters.redis.replicas import Replicas
@@ -76,7 +78,6 @@ _HINT = "check whether another program uses the same keys"
 _MISSING = StoredDocument("", 0, b"")
 _CLOCK_VALID_MS = 60_000  # then the difference of the clocks is measured again
 
-_LANES = 4
 _PAGE_BYTES, _FIRST_PAGE = 2_000_000, 50
 _DOCUMENTS = 2  # the position of the documents' hash among the keys of `write.lua`
 _START, _OF = "0", "-"  # a cursor is the start, or a number and the process that it belongs to
@@ -90,7 +91,7 @@ class _StoreClock:
     ahead_ms: int = 0
     asked_at_ms: int = 0
 
-    async def now_ms(self, line: Line) -> int:
+    async def now_ms(self, line: Commands) -> int:
         """Return the time of the store, accurate to about one round trip."""
         here_ms = unix_ms()
         if abs(here_ms - self.asked_at_ms) > _CLOCK_VALID_MS:
@@ -105,6 +106,7 @@ class RedisData:
 
     Args:
         connect: Makes a client for the server.
+        own: The node's permanent connection to the server.
         cluster: The name of the cluster.
         timeout_s: The limit for each reply.
         replicas: How many replicas must confirm the documents that are moved here from another
@@ -117,6 +119,7 @@ class RedisData:
     def __init__(
         self,
         connect: Callable[..., StoreClient],
+        own: StoreClient,
         cluster: str,
         *,
         timeout_s: float,
@@ -126,14 +129,15 @@ class RedisData:
     ) -> None:
         self._keys = Keys(cluster)
         self._is_partition = is_partition
-        lanes = 1 if is_partition else _LANES
-        self._lanes = [connect(timeout_s=timeout_s, binary=True) for _ in range(lanes)]
+        connect = partial(connect, binary=True, closes_idle=True)
+        self._small: StoreClient = connect(timeout_s=timeout_s, spares=lambda: (self._pages, own))
+        self._pages: StoreClient = connect(timeout_s=timeout_s, spares=lambda: (self._small, own))
         self._replicas = replicas
-        self._copier = connect(timeout_s=timeout_s + replicas.wait_ms / 1000, binary=True)
+        self._copier = connect(timeout_s=timeout_s + replicas.wait_ms / 1000)
         self._receipts = receipts
         self._clock = _StoreClock()
         self._key_names: dict[str, tuple[bytes, ...]] = {}  # bytes are packed faster than text
-        self._processes = WeakKeyDictionary[Line, str]()
+        self._processes = WeakKeyDictionary[Commands, str]()
         self._page_max: dict[str, int] = {}  # documents of each collection that are read at once
 
     async def call(self, request: DocumentRequest) -> DataReply:
@@ -146,14 +150,17 @@ class RedisData:
         """
         if isinstance(request, Import):
             async with self._copier.use("copy records") as line:
-                return await self._import(line, request)
-        lane = next((client for client in self._lanes if not client.pending), None)
-        if lane is None:
-            lane = min(self._lanes, key=lambda client: client.pending)
-        async with lane.use(type(request).__name__.lower()) as line:
-            return await self._ask(line, request)
+                return await self._import(line.binary, request)
+        is_page = isinstance(request, (Scan, Convert)) or (
+            isinstance(request, Fetch) and len(request.keys) > _FIRST_PAGE
+        )
+        client = self._pages if is_page else self._small
+        async with client.use(type(request).__name__.lower()) as line:
+            return await self._ask(line.binary, request)
 
-    async def _ask(self, line: Line, request: Write | Fetch | Scan | Remove | Convert) -> DataReply:
+    async def _ask(
+        self, line: Commands, request: Write | Fetch | Scan | Remove | Convert
+    ) -> DataReply:
         match request:
             case Fetch():
                 return await self._fetch(line, request)
@@ -169,10 +176,10 @@ class RedisData:
 
     async def aclose(self) -> None:
         """Close the connections."""
-        for client in (self._copier, *self._lanes):
+        for client in (self._copier, self._small, self._pages):
             await client.aclose()
 
-    async def _fetch(self, line: Line, request: Fetch) -> Fetched:
+    async def _fetch(self, line: Commands, request: Fetch) -> Fetched:
         name = self._keys_of(request.collection)[_DOCUMENTS]
         if len(request.keys) == 1:
             raws = [await line.ask(b"HGET", name, request.keys[0])]
@@ -186,13 +193,13 @@ class RedisData:
         return Fetched(live, tuple(gone))
 
     async def _unless_expired(
-        self, line: Line, document: StoredDocument | None
+        self, line: Commands, document: StoredDocument | None
     ) -> StoredDocument | None:
         if document is None or not document.expires_at_ms:
             return document
         return document if await self._clock.now_ms(line) < document.expires_at_ms else None
 
-    async def _scan(self, line: Line, request: Scan) -> Scanned:
+    async def _scan(self, line: Commands, request: Scan) -> Scanned:
         """Read the next page of the documents of a collection (a named set of shared data).
 
         Return them with the cursor for the following page. The order in which Redis scans a hash
@@ -217,14 +224,14 @@ class RedisData:
             following += _OF + process
         return Scanned(following, tuple(documents))
 
-    async def _process_of(self, line: Line) -> str:
+    async def _process_of(self, line: Commands) -> str:
         """Return the `run_id` of the connected Redis server, which changes with each restart."""
         if line not in self._processes:
             info = await read_info(line.begin(b"INFO", b"server"))
             self._processes[line] = info.get("run_id") or _ANY_PROCESS
         return self._processes[line]
 
-    async def _write(self, line: Line, request: Write) -> DataReply:
+    async def _write(self, line: Commands, request: Write) -> DataReply:
         if self._receipts.are_issued is None:
             (identity,) = await line.run(IDENTIFY, [self._keys.record])
             self._receipts.are_issued = is_anonymous(identity.decode())
@@ -250,7 +257,7 @@ class RedisData:
             case _:
                 return _refusal(answer)
 
-    async def _import(self, line: Line, request: Import) -> DataReply:
+    async def _import(self, line: Commands, request: Import) -> DataReply:
         args: list[Arg] = [request.collection, request.layout]
         for key, document in request.documents:
             stored = document or _MISSING
@@ -276,7 +283,7 @@ class RedisData:
             self._key_names[collection] = tuple(key.encode() for key in keys)
         return self._key_names[collection]
 
-    async def _convert(self, line: Line, request: Convert) -> DataReply:
+    async def _convert(self, line: Commands, request: Convert) -> DataReply:
         control = self._keys.control
         if self._is_partition:
             control = (control[0], self._keys.writers, *control[2:])

@@ -17,8 +17,10 @@ command gets more time, and no deadline passes while replies are arriving.
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from math import inf
 from typing import Any, TypeAlias, cast
 
@@ -37,7 +39,57 @@ _WINDOW_BYTES = 32_768  # with each further round trip, TCP sends twice as much
 _pack = cast("Callable[[Sequence[Arg]], bytes]", pack_command)
 
 
-class Line(asyncio.Protocol):
+class Commands(ABC):
+    """Sends commands and scripts over one connection."""
+
+    @abstractmethod
+    def begin(self, *command: Arg) -> asyncio.Future[Any]:
+        """Send a Redis command at once, and return a future for its reply."""
+
+    async def ask(self, *command: Arg) -> Any:
+        """Send a command, at most once, and return the reply.
+
+        Raises:
+            ReplyError: The server replied with an error.
+            OSError, ProtocolError: The connection is lost.
+        """
+        return await self.begin(*command)
+
+    async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
+        """Run a Lua script once and return its reply; send its source only if the server lacks it.
+
+        Raises:
+            ReplyError: The server replied with an error.
+            OSError, ProtocolError: The connection is lost.
+        """
+        try:
+            try:
+                reply = await self.ask(b"EVALSHA", script.sha, len(keys), *keys, *args)
+            except ReplyError as error:
+                if error.code != "NOSCRIPT":
+                    raise
+                reply = await self.ask(b"EVAL", script.source, len(keys), *keys, *args)
+        except ReplyError as error:
+            command = script.unknown_command(str(error))
+            if command:
+                raise ReplyError(f"ERR unknown command '{command}'") from error
+            raise
+        return cast("list[Any]", reply)
+
+
+class _Undecoded(Commands):
+    """Gets replies as bytes from a connection that otherwise decodes them."""
+
+    def __init__(self, line: Line, awaited: set[asyncio.Future[Any]]) -> None:
+        self._line, self._awaited = line, awaited
+
+    def begin(self, *command: Arg) -> asyncio.Future[Any]:
+        reply = self._line.begin(*command)
+        self._awaited.add(reply)
+        return reply
+
+
+class Line(Commands, asyncio.Protocol):
     """One connection to a Redis or Valkey server. `RedisLink.connect` opens it.
 
     Args:
@@ -57,6 +109,8 @@ class Line(asyncio.Protocol):
             encoding=None if binary else "utf-8",
             errors="replace",  # the caller knows what the text means, and reports it if it is wrong
         )
+        self._is_binary = binary
+        self._undecoded: set[asyncio.Future[Any]] = set()  # pending replies that must stay bytes
         self._loop = asyncio.get_running_loop()
         self._pending: deque[tuple[float, asyncio.Future[Any]]] = deque()  # with their deadlines
         self._timer: asyncio.TimerHandle | None = None  # for the first deadline
@@ -72,15 +126,6 @@ class Line(asyncio.Protocol):
 
     # --- commands ---------------------------------------------------------------------------------
 
-    async def ask(self, *command: Arg) -> Any:
-        """Send a command, at most once, and return the reply.
-
-        Raises:
-            ReplyError: The server replied with an error.
-            OSError, ProtocolError: The connection is lost.
-        """
-        return await self.begin(*command)
-
     def begin(self, *command: Arg) -> asyncio.Future[Any]:
         """Send a Redis command at once, and return a future for its reply.
 
@@ -90,6 +135,11 @@ class Line(asyncio.Protocol):
         packed = _pack(command)
         self._send(packed)
         return self._expect_reply(1 + (len(packed) // _WINDOW_BYTES).bit_length())
+
+    @cached_property
+    def binary(self) -> Commands:
+        """This connection, with replies that are bytes."""
+        return self if self._is_binary else _Undecoded(self, self._undecoded)
 
     def post(self, *command: Arg) -> None:
         """Send a Redis command and ignore its reply.
@@ -113,27 +163,6 @@ class Line(asyncio.Protocol):
         if self._timer is None:
             self._check_in(self.timeout_s)
         return reply
-
-    async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
-        """Run a Lua script once and return its reply; send its source only if the server lacks it.
-
-        Raises:
-            ReplyError: The server replied with an error.
-            OSError, ProtocolError: The connection is lost.
-        """
-        try:
-            try:
-                reply = await self.ask(b"EVALSHA", script.sha, len(keys), *keys, *args)
-            except ReplyError as error:
-                if error.code != "NOSCRIPT":
-                    raise
-                reply = await self.ask(b"EVAL", script.source, len(keys), *keys, *args)
-        except ReplyError as error:
-            command = script.unknown_command(str(error))
-            if command:
-                raise ReplyError(f"ERR unknown command '{command}'") from error
-            raise
-        return cast("list[Any]", reply)
 
     def _send(self, packed: bytes) -> None:
         if self.lost.done():
@@ -166,6 +195,19 @@ class Line(asyncio.Protocol):
         await self._closed.wait()
 
     # --- replies ----------------------------------------------------------------------------------
+
+    def _next_reply(self) -> Any:
+        """Return the next reply or message that has arrived completely, or else False."""
+        if not (self._undecoded and self._pending and self._pending[0][1] in self._undecoded):
+            return self._reader.gets()
+        reply = self._reader.gets(False)
+        if isinstance(reply, PushNotification):  # it has overtaken the reply
+            reply[:] = [
+                part.decode(errors="replace") if isinstance(part, bytes) else part for part in reply
+            ]
+        elif reply is not False:
+            self._undecoded.remove(self._pending[0][1])
+        return reply
 
     def received(self, reply: Any) -> None:
         """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command."""
@@ -234,11 +276,11 @@ class Line(asyncio.Protocol):
         self.received_at_s = self._loop.time()
         self._reader.feed(data)
         try:
-            if (reply := self._reader.gets()) is False:
+            if (reply := self._next_reply()) is False:
                 self._progress_at_s = self.received_at_s
             while reply is not False:
                 self.received(reply)
-                reply = self._reader.gets()
+                reply = self._next_reply()
         except (ProtocolError, ReplyError) as error:
             self.lose(error)
 

@@ -6,7 +6,7 @@ import logging
 from dataclasses import dataclass
 
 from peerupgrade.adapters.redis.errors import ReplyError
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.line import Commands
 from peerupgrade.errors import ConfigError
 
 _log = logging.getLogger("peerupgrade")
@@ -31,7 +31,7 @@ class Replicas:
         """Return how many replicas must confirm a write, given how many are connected."""
         return self.least or min(1, connected)
 
-    async def confirm(self, line: Line, needed: int) -> int:
+    async def confirm(self, line: Commands, needed: int) -> int:
         """Wait for `needed` replicas to get this connection's writes; return how many have them.
 
         A server without WAIT counts as one without replicas, unless `least` demands some.

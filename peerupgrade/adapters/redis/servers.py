@@ -8,6 +8,7 @@ the keys have moved, it looks the server up again.
 from __future__ import annotations
 
 from binascii import crc32
+from functools import partial
 
 from peerupgrade.adapters.redis.client import Shared, StoreClient
 from peerupgrade.adapters.redis.connect import RedisLink
@@ -19,11 +20,16 @@ _LANES = 4  # for each purpose, so that a large reply does not delay all other r
 
 
 class Servers:
-    """A node's pool of connections to the Redis servers over which the shared data is spread."""
+    """A node's pool of connections to the Redis servers over which the shared data is spread.
+
+    Attributes:
+        own: The node's permanent connection, which is the last resort if the store is one server.
+    """
 
     def __init__(self) -> None:
         self._clients: dict[tuple[Address | None, float, bool, int], StoreClient] = {}
         self._is_closed = False
+        self.own: StoreClient | None = None
 
     async def client_of(self, link: RedisLink, *, timeout_s: float, binary: bool) -> StoreClient:
         """Return the pool's client for the Redis server that now holds the key `link.slot_key`.
@@ -41,10 +47,25 @@ class Servers:
             to_server = RedisLink(
                 link.access, timeout_s=link.timeout_s, slot_key=link.slot_key, server=address
             )
-            self._clients[key] = StoreClient(to_server, timeout_s=timeout_s, binary=binary)
+            self._clients[key] = StoreClient(
+                to_server,
+                timeout_s=timeout_s,
+                binary=binary,
+                closes_idle=True,
+                spares=partial(self._spares, address, binary=binary),
+            )
             if self._is_closed:  # the pool was closed during the lookup
                 await self._clients[key].aclose()
         return self._clients[key]
+
+    def _spares(self, address: Address | None, *, binary: bool) -> list[StoreClient]:
+        """Return the clients of a server that can stand in; one for text can return bytes, too."""
+        spares = [
+            client
+            for (server, _, is_binary, _), client in self._clients.items()
+            if server == address and (binary or not is_binary)
+        ]
+        return [*spares, self.own] if address is None and self.own is not None else spares
 
     async def _find(self, link: RedisLink) -> Address | None:
         """Return the address of the Redis Cluster server that holds the key `link.slot_key`.
@@ -72,11 +93,18 @@ class Servers:
 class PartitionClient(StoreClient):
     """A Redis client for one part of the shared data, which is split across servers.
 
-    It opens no connection of its own, but borrows one from the node's pool (`Servers`).
+    It opens no connection of its own, but borrows one from the node's pool (`Servers`). The
+    pool decides when connections are closed or shared, so those options of a client are ignored.
     """
 
     def __init__(
-        self, servers: Servers, link: RedisLink, *, timeout_s: float, binary: bool = False
+        self,
+        servers: Servers,
+        link: RedisLink,
+        *,
+        timeout_s: float,
+        binary: bool = False,
+        **_policy: object,
     ) -> None:
         super().__init__(link, timeout_s=timeout_s, binary=binary)
         self._servers = servers

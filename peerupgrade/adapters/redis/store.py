@@ -218,12 +218,13 @@ class RedisStore:
         # Its timeout includes the WAIT.
         self._writer = connect(timeout_s=timeout_s + wait_ms / 1000)
         # Servers close connections with a subscription if a reply is too large.
-        self._reader = connect(timeout_s=timeout_s)
+        self._reader = connect(timeout_s=timeout_s, closes_idle=True)
         self._writing = asyncio.Lock()
         self._is_partition = servers is not None
         self.receipts = RedisReceipts(None if self._is_partition else link.url)
         self._data = RedisData(
             connect,
+            self.client,
             cluster,
             timeout_s=timeout_s,
             replicas=self._replicas,

@@ -323,6 +323,7 @@ async def open_ports(
             )
 
         own = connect(settings.cluster)
+        servers.own = own.client
         store = PartitionedStore(own, settings.cluster, connect)
         stack.push_async_callback(store.aclose)
         locks = []
