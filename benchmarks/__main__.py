@@ -36,8 +36,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 0
     if importlib.util.find_spec("matplotlib") is None:  # better now than after the measurement
         parser.error("matplotlib is not installed; ./scripts/benchmark installs what is needed")
-    options = Options(given.scale, given.nodes, given.trials, given.processes, given.store)
+    options = Options(
+        given.scale, given.nodes, given.trials, given.processes, given.store, given.delay
+    )
     name = f"{given.name}_without_store" if given.without_store else given.name
+    if name == "convergence" and given.delay:
+        name = "convergence_over_network"
     if name != "all" and name not in known:
         parser.error("--without-store is an option of convergence")
     chosen = (
@@ -71,6 +75,7 @@ def _parser(names: Sequence[str]) -> argparse.ArgumentParser:
         "--processes", type=_positive, default=0, metavar="N", help="processes that share the nodes"
     )
     add("--store", default="", metavar="URL", help="store to measure. Default: a new server")
+    add("--delay", type=_sizes, default=(), metavar="MS,...", help="round trips to the store")
     add("--scale", type=float, default=1.0, help="factor for trials and durations. Default: 1")
     add("--without-store", action="store_true", help="convergence by gossip only")
     add(

@@ -10,13 +10,15 @@ by hand with pub/sub of redis-py, and one with watches of etcd.
 
 Up to twenty nodes, the nodes and the stores save their state on a disk. Larger clusters keep it in
 memory (/dev/shm), because hundreds of nodes would otherwise wait for each other at the one disk.
+
+With `--delay`, the benchmark `convergence_over_network` runs instead.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from redis.asyncio import Redis
@@ -36,6 +38,7 @@ from peerupgrade.loadtest.crowd import (
 )
 from peerupgrade.loadtest.processes import WorkerProcess
 from peerupgrade.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
+from tests.support.distance import distant_port, distant_url
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -96,7 +99,8 @@ async def run(run: Run) -> Figures:
     for nodes in run.nodes(_NODES):
         note(f"starting {nodes:,} nodes, and as many members of each other program")
         async with store_place(run.store, on_disk=nodes <= ALONE_MAX) as place:
-            figures |= await _with(run, place, nodes, with_etcd=not without)
+            figures |= (await measure(run, place, nodes)).note(run)
+            figures[f"in_memory_{nodes}"] = float(is_in_memory(place.home))
     least, most = (figures.get(f"raise_{one}_median_ms") for one in _STEPS_OF_GROWTH)
     if least and most:
         linear = _STEPS_OF_GROWTH[1] / _STEPS_OF_GROWTH[0]
@@ -104,13 +108,17 @@ async def run(run: Run) -> Figures:
     return figures
 
 
-async def _with(run: Run, place: StorePlace, nodes: int, *, with_etcd: bool) -> Figures:
-    """Measure one cluster size; raises, limits and peers take turns."""
+async def measure(run: Run, place: StorePlace, nodes: int, round_trip_s: float = 0.0) -> Trials:
+    """Measure one cluster size; raises, limits and peers take turns.
+
+    `round_trip_s` is added to the way to the store, and to etcd.
+    """
     whole = nodes <= ALONE_MAX
     processes = run.processes(PROCESSES)
     trials = Trials(nodes)
     async with AsyncExitStack() as stack:
         enter = stack.enter_async_context
+        place = replace(place, url=stack.enter_context(distant_url(place.url, round_trip_s)))
         crowd = await enter(gathered(place, nodes, processes, whole=whole))
         client = await enter(Redis.from_url(place.url))
         # With a thousand nodes in a process, a short lease would expire.
@@ -124,10 +132,11 @@ async def _with(run: Run, place: StorePlace, nodes: int, *, with_etcd: bool) -> 
         peers["redis_program"] = await enter(
             same_work.members("redis_members", nodes, count, place.url, place.home)
         )
-        if with_etcd and nodes <= _ETCD_MAX:
+        if not etcd.missing() and nodes <= _ETCD_MAX:
             server = await enter(etcd.etcd(on_disk=whole))
+            port = stack.enter_context(distant_port(server.port, round_trip_s))
             peers["etcd"] = await enter(
-                same_work.members("etcd_members", nodes, count, str(server.port), place.home)
+                same_work.members("etcd_members", nodes, count, str(port), place.home)
             )
         for trial in run.each(
             run.trials(_TRIALS if nodes < _LARGE else _TRIALS_OF_LARGE),
@@ -143,7 +152,7 @@ async def _with(run: Run, place: StorePlace, nodes: int, *, with_etcd: bool) -> 
                 switched_s, confirmed_s = await same_work.one_raise(made)
                 trials.add(name, switched_s)
                 trials.add(f"{name}_confirmed", confirmed_s)
-    return {**trials.note(run), f"in_memory_{nodes}": float(is_in_memory(place.home))}
+    return trials
 
 
 def summarize(figures: Figures, samples: Samples) -> Iterator[str]:

@@ -4,7 +4,7 @@ A benchmark is a module of this package with
 
     ABOUT   one-line description
     LASTS   duration at the default size
-    TAKES   supported options of `--nodes`, `--trials`, `--processes` and `--store`
+    TAKES   supported options of `--nodes`, `--trials`, `--processes`, `--store` and `--delay`
     GOALS   limits for figures
     run     `async def run(run: Run) -> Figures`
     draw    `def draw(figures, samples) -> Mapping[str, Figure]`, optional: pictures by name
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 Figures: TypeAlias = Mapping[str, float]
 
-_OPTIONS = ("nodes", "trials", "processes", "store")
+_OPTIONS = ("nodes", "trials", "processes", "store", "delay")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +73,7 @@ class Options:
         trials: trials per measurement.
         processes: number of processes that share the nodes.
         store: URL of an existing store to measure.
+        delay: round trips to the store, in milliseconds.
     """
 
     scale: float = 1.0
@@ -80,6 +81,7 @@ class Options:
     trials: int = 0
     processes: int = 0
     store: str = ""
+    delay: tuple[int, ...] = ()
 
 
 @dataclass(slots=True)

@@ -51,6 +51,9 @@ SMALL = ["--nodes", "3", "--trials", "2"]
             ["--nodes", "3,21", "--trials", "2", "--processes", "2"],
             marks=pytest.mark.trial,
         ),
+        pytest.param(
+            "convergence_over_network", [*SMALL, "--delay", "20"], marks=pytest.mark.trial
+        ),
         pytest.param("convergence_without_store", SMALL, marks=pytest.mark.trial),
         pytest.param("failover", ["--trials", "1"], marks=pytest.mark.trial),
         ("join", SMALL),
@@ -107,6 +110,7 @@ MEASURED = {
         r"raise_\d+_of_limit_two_phase",
         r"raise_\d+_of_redis_program",
     ],
+    "convergence_over_network": ["raise_20ms_3_of_redis_program", "start_20ms_round_trips"],
     "convergence_without_store": ["gossip_3_median_ms"],
     "failover": [
         "epoch_idle_sigkill_median_ms",
