@@ -3,12 +3,13 @@
 import asyncio
 import socket
 import threading
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 
 import pytest
 import pytest_asyncio
 
 from peerupgrade import Node, Settings
+from peerupgrade.adapters.embedded.binary import find_server
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis import host_names
 from peerupgrade.adapters.redis.client import StoreClient
@@ -17,7 +18,8 @@ from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.core.messages.locks import AcquireLock
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.visitor import Visitor
-from tests.support.distance import distant_url
+from tests.adapters import topologies
+from tests.support.distance import distant_port, distant_url
 from tests.support.server import answering
 from tests.support.store_link import link_to
 from tests.support.waiting import WAIT_S, eventually, until
@@ -181,6 +183,31 @@ async def test_a_distant_cluster_upgrades(url, names, round_trip_s, ttl_s):
             await until(lambda: str(node.status().record.data) == "2.0", 300)
             assert not await doctor(named(far))
             assert node.status().epoch == 1
+
+
+@pytest.mark.trial
+@pytest.mark.parametrize("kind", ["sentinel", "cluster"])
+async def test_sentinels_and_clusters_may_be_distant(tmp_path, names, kind):
+    names.delay_s, binary = 5.0, find_server()
+    async with AsyncExitStack() as stack:
+        enter = stack.enter_async_context
+        if kind == "cluster":
+            (server,) = await enter(topologies.cluster(tmp_path, binary, [(0, 16383)]))
+        else:
+            server = await enter(topologies.started(tmp_path / "server", binary))
+        port, path = stack.enter_context(distant_port(topologies.port_of(server), 0.3)), ""
+        if kind == "sentinel":
+            near = await enter(topologies.sentinel(tmp_path / "sentinel", binary, port))
+            port, path = stack.enter_context(distant_port(near, 0.3)), "/main"
+        far = f"redis+{kind}://:{topologies.PASSWORD}@store.test:{port}{path}"
+        node = container(far, partitions=4)
+        node.collection("notes").format("1.0")
+        async with node:
+            await node.collection("notes").put("k", 1)
+            node.installed_changed("2.0")
+            await until(lambda: str(node.status().record.data) == "2.0", 120)
+            async with Visitor(far, "default") as visitor:
+                assert (await visitor.operations.report()).live
 
 
 @pytest.mark.trial

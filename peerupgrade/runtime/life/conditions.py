@@ -65,7 +65,6 @@ class NodeConditions:
         self._ports, self._cluster = ports, settings.cluster
         self._settings = settings
         self._advice = ""
-        self._began_s = ports.clock.now_s()
         self._core = core
         self._driver = driver
         self._waiters = waiters
@@ -192,7 +191,8 @@ class NodeConditions:
             return None
         if view.verified and view.record is not None and view.record.acting is not None:
             return None  # the store admits nodes without a master
-        silent_s = self._ports.clock.now_s() - (mastership.master_seen_s or self._began_s)
+        since_s = mastership.master_seen_s or self._core.membership.state_since_s
+        silent_s = self._ports.clock.now_s() - since_s
         # The lock of a dead master must expire, and a restarted server does not vote for as long.
         if silent_s < mastership.ttl_s * (3 if mastership.quorum_lost_since_s is None else 1):
             return None
