@@ -13,7 +13,7 @@ import struct
 import zlib
 from collections.abc import Callable, Mapping
 from functools import cache, lru_cache, partial
-from typing import Any, TypeVar, get_args, get_type_hints
+from typing import Any, TypeVar, cast, get_args, get_type_hints
 
 import msgspec
 from msgspec import Struct
@@ -165,8 +165,8 @@ def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
 
 
 def _flat(value: object) -> dict[str, str]:
-    fields = _to_fields(value)
-    return {name: text for name, text in fields.items() if isinstance(text, str)}
+    """Convert a struct that contains neither a cluster record nor a member."""
+    return cast("dict[str, str]", _to_fields(value))
 
 
 def _to_fields(value: object) -> _Fields:
@@ -177,13 +177,17 @@ def _to_fields(value: object) -> _Fields:
         if key_name:
             fields[name] = item.text if item else ""
             fields[key_name] = item.key if item else ""
+        elif item is None:  # most fields need no call, and every node does this in a raise
+            fields[name] = ""
+        elif type(item) is int:
+            fields[name] = str(item)
         else:
             fields[name] = _to_field(item)
     return fields
 
 
 def _to_field(item: object) -> str | dict[str, str]:
-    if item is None or item is False:
+    if item is False:
         return ""
     if isinstance(item, str):
         return _clean(item)

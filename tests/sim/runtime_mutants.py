@@ -8,6 +8,12 @@ if run.thread is not None or run.state is not State.NEW:
     return None
 run.thread = thread = NodeThread()
 """
+_LOOKS_AT_ONCE = """
+if self._guards.are_drained(behaviour):
+    asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
+else:
+    self._tasks.keep(partial(self._drain, behaviour, attempt))
+"""
 
 RUNTIME_MUTANTS = [
     Mutant("ASGI startup", "the acting version rises during an ASGI startup"),
@@ -25,7 +31,12 @@ RUNTIME_MUTANTS = [
     Mutant("late timer", "an operation begins after the end of the lease", "self.serving"),
     Mutant("guard race", "an operation begins although the node has changed meanwhile", "True"),
     Mutant("steady race", "a cached operation begins after the drain", "False"),
-    Mutant("steady before drain", "the old version is still cached when the drain looks"),
+    Mutant(
+        "steady before drain",
+        "the old version is still cached when the drain looks",
+        _LOOKS_AT_ONCE,
+        whole=True,
+    ),
     Mutant("fork run", "a child keeps the run of its parent"),
     Mutant("fork lock", "two threads of a child each start a node", _UNLOCKED, whole=True),
     Mutant("fork checksum", "a torn entry is used", "entry"),

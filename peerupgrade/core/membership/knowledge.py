@@ -255,9 +255,9 @@ class Membership:
     def newest_record(self) -> ClusterRecord | None:
         """The newest cluster record that the node knows, even if it has not acted on it."""
         known, view = self.record, self.view
-        if view is None or view.record is None or not view.verified or known is None:
+        if view is None or view.record is None or view.record is known:
             return known
-        return view.record if is_same_and_newer(view.record, known) else known
+        return view.record if view.verified and is_same_and_newer(view.record, known) else known
 
     @property
     def record_for_gossip(self) -> ClusterRecord | None:

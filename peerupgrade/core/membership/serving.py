@@ -52,6 +52,8 @@ def last_behaviour(membership: Membership) -> Behaviour | None:
     last, record = membership.switch.last, membership.newest_record
     if last is None or record is None or record.acting is None:
         return last
+    if last.version is record.acting and last.provisional is None:  # as after almost every input
+        return last
     is_taken_back = record.probation is None and record.acting != last.provisional
     return Behaviour(min(last.version, record.acting), None if is_taken_back else last.provisional)
 
@@ -61,10 +63,11 @@ def is_returning(membership: Membership, now: float) -> bool:
 
     An operation should wait for that, instead of failing or using an outdated version.
     """
-    is_undecided = membership.state in _UNCONFIRMED_STATES and not is_held_out(membership)
+    if membership.state not in _UNCONFIRMED_STATES or is_held_out(membership):
+        return False
     lacks_store = membership.store_failed_s is not None or membership.is_unconfirmed
     is_in_vain = membership.config.ephemeral and lacks_store
-    return is_undecided and not is_in_vain and now < membership.lease.returns_until_s
+    return not is_in_vain and now < membership.lease.returns_until_s
 
 
 def is_held_out(membership: Membership) -> bool:

@@ -313,9 +313,6 @@ class Run:
             self._children.tell(standing)
 
     def _are_children_drained(self, keep: Behaviour | None) -> bool:
-        """Tell everybody the present behaviour, and only then look for operations of another."""
-        assert self.started is not None
-        self._publish(self.started)  # mutant: steady before drain
         return self._children is None or self._children.are_drained(keep)
 
     def _tell_collections(self, record: ClusterRecord | None) -> None:

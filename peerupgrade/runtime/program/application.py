@@ -173,7 +173,10 @@ class ApplicationRunner:
             case Switch():
                 self._tasks.keep(partial(self._switch, effect))
             case Drain(behaviour, attempt):
-                self._begin_drain(behaviour, attempt)
+                # Threads and forks learn the new behaviour only at the end of this input. So the
+                # first look for operations of the old one must come later, in a task.
+                # mutant: steady before drain
+                self._tasks.keep(partial(self._drain, behaviour, attempt))
             case RunHooks():
                 self._hooks = self._tasks.keep(partial(self._run_hooks, effect))
             case StopHooks():
@@ -210,12 +213,6 @@ class ApplicationRunner:
             else:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
                 self._feed(Switched(effect.attempt))
-
-    def _begin_drain(self, behaviour: Behaviour, attempt: int) -> None:
-        if self._guards.are_drained(behaviour):
-            asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
-        else:
-            self._tasks.keep(partial(self._drain, behaviour, attempt))
 
     async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
         guards, patience_s = self._guards, _PATIENCE_S

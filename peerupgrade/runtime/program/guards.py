@@ -108,8 +108,7 @@ class Guards:
     ) -> None:
         """Connect the guards to a node that starts in the running event loop.
 
-        `are_children_drained` first makes the node's behaviour known to all threads and forked
-        processes, and then answers `are_drained` for those processes.
+        `are_children_drained` answers `are_drained` for forked processes.
         """
         self.now_s, self._are_children_drained = now_s, are_children_drained
         self._loop = asyncio.get_running_loop()
