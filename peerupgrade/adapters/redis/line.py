@@ -201,7 +201,8 @@ class Line(Commands, asyncio.Protocol):
         if not (self._undecoded and self._pending and self._pending[0][1] in self._undecoded):
             return self._reader.gets()
         reply = self._reader.gets(False)
-        if isinstance(reply, PushNotification):  # it has overtaken the reply
+        # A message can overtake the reply, and its beginning may have been decoded already.
+        if isinstance(reply, list) and reply and reply[0] in (b"message", "message"):
             reply[:] = [
                 part.decode(errors="replace") if isinstance(part, bytes) else part for part in reply
             ]
