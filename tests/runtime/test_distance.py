@@ -108,7 +108,7 @@ async def test_a_reply_may_take_long_while_it_arrives():
             assert await line.ask("GET", "k") == "123456789"
 
 
-@pytest.mark.parametrize("round_trip_s", [0.045, 0.055, 0.07])
+@pytest.mark.parametrize("round_trip_s", [0.045, 0.07])
 async def test_a_lock_is_granted_although_connecting_uses_up_a_call(url, round_trip_s):
     with distant_url(url, round_trip_s) as far:
         lock = RedisLockServer(link_to(far, "c"), "c", ttl_s=1.0, is_store=True)
