@@ -289,8 +289,9 @@ class Node(OldNode):
         """Mark a request or job as one operation, and yield the version that it uses throughout.
 
         The node tells the cluster that it has switched to a newer version only once all operations
-        of the older one have ended. No operation may take longer than the setting `guard_max_s`. A
-        guard inside another one is part of the same operation, and has its version.
+        of the older one have ended, however long they take. Only if the node loses its lease does
+        the cluster wait no more than `guard_max_s` for them. A guard inside another one is part of
+        the same operation, and has its version.
 
         Args:
             name: The name that `peerupgrade why` shows if the operation delays an upgrade.

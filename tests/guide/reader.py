@@ -28,7 +28,7 @@ _SHORTER = {
     "sleep 1\\b": "sleep 0.2",
 }
 # A node that starts slowly says what it waits for. A page cannot show when that happens.
-_EMBEDDING = re.compile(r"python3? (price|aiohttp_app)\.py")
+_EMBEDDING = re.compile(r"python3? (price|shop|aiohttp_app)\.py")
 _COMMAND_S = 600  # only a command that hangs takes so long
 _AGAIN_S = 0.3
 _ATTENTION = re.compile("5: (command )?peerupgrade")  # for example `why` while there are blockers
@@ -72,6 +72,7 @@ class Reader:
         }
         self._ports = {  # of services on this machine
             "800": _free_digits(),
+            "6390": str(free_port()),
             "6379": str(free_port()),
             "6380": str(free_port()),
         }

@@ -89,12 +89,14 @@ def typed(page):
 
 
 COMMANDED = [page for page in PAGES if any(not block.file for block in typed(page))]
+_NEEDS_REDIS = pytest.mark.skipif(
+    not shutil.which("redis-server"), reason="apt install redis-server"
+)
 MARKS = {
     "load-test": pytest.mark.trial,
     "guarantees": pytest.mark.trial,
-    "store": pytest.mark.skipif(
-        not shutil.which("redis-server"), reason="apt install redis-server"
-    ),
+    "store": _NEEDS_REDIS,
+    "first-deploy": _NEEDS_REDIS,
 }
 
 

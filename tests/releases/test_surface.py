@@ -52,6 +52,6 @@ def test_changes_must_be_announced_and_removals_are_forbidden():
 
 
 def test_the_guide_has_the_protocol_levels_of_this_release():
-    assert f"and the next one {LOWEST_LEVEL} to {HIGHEST_LEVEL}." in " ".join(
+    assert f"This release speaks levels {LOWEST_LEVEL} to {HIGHEST_LEVEL}." in " ".join(
         page("deploy").split()
     )
