@@ -9,6 +9,7 @@ import pytest_asyncio
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis import client
+from tests.support.operator_client import url_without
 from tests.support.store_link import link_to
 from tests.support.waiting import eventually, until
 
@@ -16,13 +17,14 @@ pytestmark = pytest.mark.asyncio
 VALUE = bytes(range(256))  # no valid UTF-8
 
 
-@pytest_asyncio.fixture
-async def admin(tmp_path):
+@pytest_asyncio.fixture(params=["usual", pytest.param("anonymous", marks=pytest.mark.trial)])
+async def admin(tmp_path, request):
     async with (
         EmbeddedServer(tmp_path, tcp=True) as server,
         aclosing(await link_to(server.url, "c", 20.0).connect()) as line,
     ):
-        line.url = server.url
+        is_usual = request.param == "usual"
+        line.url = server.url if is_usual else await url_without(server.url, "info")
         yield line
 
 

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.line import Commands
 
 # With this variable, the contract tests run on servers that refuse INFO in scripts.
 IS_ANONYMOUS = bool(os.environ.get("TESTS_ANONYMOUS_STORE"))
@@ -27,7 +27,7 @@ def shim_scripts(monkeypatch, lua):
     local redis = setmetatable(
       {{call = via(redis.call), pcall = via(redis.pcall)}}, {{__index = redis}})
     """.split())  # fmt: skip
-    run = Line.run
+    run = Commands.run
 
     @functools.cache
     def shimmed(script):
@@ -36,4 +36,6 @@ def shim_scripts(monkeypatch, lua):
         script.sha = hashlib.sha1(script.source.encode()).hexdigest()
         return script
 
-    monkeypatch.setattr(Line, "run", lambda line, script, *rest: run(line, shimmed(script), *rest))
+    monkeypatch.setattr(
+        Commands, "run", lambda line, script, *rest: run(line, shimmed(script), *rest)
+    )
