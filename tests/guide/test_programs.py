@@ -8,6 +8,7 @@ import pytest
 
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.fleet.clusters import read_fleet
+from peerupgrade.upgradetest.plan import read_plan
 from tests.guide.blocks import PAGES, blocks
 
 PROGRAMS = {
@@ -59,5 +60,7 @@ def test_settings_of_the_guide_are_valid(page, block, tmp_path):
     file.write_text(block.text)
     if "[[clusters]]" in block.text:
         read_fleet(file)
+    elif "test-upgrade]" in block.text:
+        read_plan(file, {"from": "main"})
     else:
         read_configuration({}, str(file))

@@ -1,9 +1,7 @@
 """The plan, the environment and the proxy of an upgrade test."""
 
 import gzip
-import re
 import subprocess
-from pathlib import Path
 from types import SimpleNamespace
 
 import aiohttp
@@ -12,11 +10,11 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from yarl import URL
 
-from peerupgrade import guide
 from peerupgrade.errors import ConfigError
 from peerupgrade.upgradetest.environment import filled, inherited
 from peerupgrade.upgradetest.plan import read_plan
 from peerupgrade.upgradetest.proxy import serving_proxy
+from tests.guide.blocks import blocks
 from tests.support.programs import program
 
 
@@ -33,11 +31,9 @@ def test_options_override_the_file_and_a_misspelt_key_is_named(tmp_path):
         read_plan(file, {})
 
 
-def test_the_settings_and_the_workflow_of_the_guide_are_valid(tmp_path):
-    page = Path(guide.__file__).with_name("testing.md").read_text()
-    for kind, text in re.findall(r"```(toml|yaml)\n(.*?)```", page, re.DOTALL):
-        (tmp_path / kind).write_text(text)
-    assert read_plan(tmp_path / "toml", {"from": "main"}).workers == ("celery -A tasks worker",)
+def test_the_workflow_of_the_guide_is_valid(tmp_path):
+    (workflow,) = [block.text for block in blocks("testing") if block.language == "yaml"]
+    (tmp_path / "yaml").write_text(workflow)
     subprocess.run([program("actionlint"), tmp_path / "yaml"], check=True)
 
 
