@@ -175,7 +175,7 @@ class DataError(PeerUpgradeError):
 
 
 class FrameFault(Described):
-    """The reasons for which a node refuses a packet sent directly by another node (gossip)."""
+    """The reasons for which a node refuses a gossip packet."""
 
     TOO_SHORT = "too_short", "It is truncated."
     TOO_LARGE = "too_large", "It exceeds the maximum size."

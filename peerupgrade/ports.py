@@ -161,11 +161,7 @@ class Traffic:
 
 
 class Transport(Protocol):
-    """Carries gossip packets, which may be lost, duplicated, delayed or reordered.
-
-    Gossip is the exchange of packets directly between nodes, by which they find out which of them
-    are reachable.
-    """
+    """Carries gossip packets, which may be lost, duplicated, delayed or reordered."""
 
     @property
     def address(self) -> str:
@@ -178,7 +174,7 @@ class Transport(Protocol):
         ...
 
     async def start(self, receive: Callable[[Packet, str], None]) -> None:
-        """Start receiving the packets that other nodes send directly to this one (gossip).
+        """Start receiving gossip.
 
         A second call only replaces `receive`.
 

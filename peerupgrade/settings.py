@@ -531,7 +531,7 @@ class Settings:
             )
 
     def _make_ephemeral(self) -> None:
-        """Apply the defaults for a node in a short-lived container.
+        """Apply the defaults for an ephemeral node.
 
         The setting `on_stop=stay` is refused. It would keep the node a member after its stop,
         although a node in such a container never starts again under the same name.

@@ -11,7 +11,7 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 class BoottimeClock:
     """A monotonic clock that also runs while the machine sleeps.
 
-    A membership with a time limit (a lease) must also expire during such a sleep.
+    A lease must also expire during such a sleep.
     """
 
     # The seconds since boot. A system without such a clock uses its monotonic clock instead.

@@ -129,7 +129,7 @@ def is_in_use(directory: Path) -> bool:
 
 
 class NoDisk:
-    """A stand-in for the disk that saves nothing, for a node in a short-lived container.
+    """A stand-in for the disk that saves nothing, for an ephemeral node.
 
     Such a node never restarts, so it needs no saved state.
     """
@@ -139,7 +139,7 @@ class NoDisk:
         return PersistedState()
 
     def save(self, state: PersistedState) -> None:
-        """Do nothing, because a node in a short-lived container never reads its state again."""
+        """Do nothing, because an ephemeral node never reads its state again."""
 
 
 class FileDisk:

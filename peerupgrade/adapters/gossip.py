@@ -65,9 +65,8 @@ async def gossip_link(
 ) -> AsyncIterator[GossipLink | None]:
     """Open a node's gossip sockets for the duration of a block, and yield the link to them.
 
-    Gossip is the exchange of packets directly between nodes, by which they find out which of them
-    are reachable. If the settings turn it off, None is yielded. `store` supplies the key if the
-    settings ask for that; without it, the link is only good for checking the settings.
+    If the settings turn it off, None is yielded. `store` supplies the key if the settings ask for
+    that; without it, the link is only good for checking the settings.
 
     Raises:
         ConfigError: The address cannot be used, or the keyring cannot be read.
@@ -91,11 +90,7 @@ async def gossip_link(
 
 
 class GossipLink:
-    """Sends and receives a node's gossip packets over UDP and TCP. Create it with `bind`.
-
-    Gossip is the exchange of packets directly between nodes, by which they find out which of them
-    are reachable.
-    """
+    """Sends and receives a node's gossip packets over UDP and TCP. Create it with `bind`."""
 
     def __init__(
         self,
@@ -123,7 +118,7 @@ class GossipLink:
     async def bind(
         cls, gossip: str, cluster: str, *, keyring: str = "", advertise: str = ""
     ) -> GossipLink:
-        """Open the sockets for packets that nodes send to each other directly (gossip).
+        """Open the sockets for gossip.
 
         The returned link receives packets only after `start`.
 
@@ -188,7 +183,7 @@ class GossipLink:
         return self._traffic
 
     async def start(self, receive: Receive) -> None:
-        """Start receiving the packets that other nodes send directly to this one (gossip).
+        """Start receiving gossip.
 
         A second call only replaces `receive`.
 

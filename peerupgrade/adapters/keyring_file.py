@@ -36,7 +36,7 @@ _FileState: TypeAlias = tuple[int, ...]
 
 
 class KeyringFile:
-    """The file with the keys that encrypt the packets which nodes send to each other (gossip)."""
+    """The file with the keys that encrypt gossip."""
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path)

@@ -74,7 +74,7 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
 
 
 def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
-    """Add the list of due once-per-upgrade functions to a cluster state from peerupgrade 0.1.0.
+    """Add the list of due hooks to a cluster state from peerupgrade 0.1.0.
 
     peerupgrade 0.1.0 did not store the list, so it is collected from what the members have
     registered for the upgrade in progress.
@@ -163,7 +163,7 @@ def _version(text: Any) -> dict[str, str]:
 
 
 def _rollout(fields: Fields) -> dict[str, Any]:
-    """Convert the stored JSON of a node-by-node upgrade from the format of 0.1.0 to today's.
+    """Convert the stored JSON of a rollout from the format of 0.1.0 to today's.
 
     The same function converts the JSON of a downgrade, and that of one node's upgrade.
     """
@@ -186,7 +186,7 @@ def _collections(formats: Mapping[str, list[str]]) -> dict[str, Any]:
 def _phases(steps: list[str]) -> dict[str, Any]:
     """Group texts such as "before 2.0" into a dictionary from first word to list of versions.
 
-    Each text says when an application's once-per-upgrade function runs, and for which version.
+    Each text says when an application's hook runs, and for which version.
     """
     by_phase = dict[str, Any]()
     for hook in steps:

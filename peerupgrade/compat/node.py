@@ -189,13 +189,13 @@ class OldStepContext:
     _progress: _SavesProgress
 
     async def begun(self) -> None:
-        """Record in the store, for operators, that a once-per-upgrade function has started."""
+        """Record in the store, for operators, that a hook has started."""
         await self._progress.save()
 
     async def finished(self) -> None:
-        """Record in the store that this once-per-upgrade function has succeeded."""
+        """Record in the store that this hook has succeeded."""
         await self._progress.save(finished=True, failure="")
 
     async def failed(self, error: Exception) -> None:
-        """Record in the store why this once-per-upgrade function has failed, for operators."""
+        """Record in the store why this hook has failed, for operators."""
         await self._progress.save_failure(error)

@@ -48,8 +48,7 @@ class Format:
 class Formats:
     """The registered data formats of one collection, and the conversions between them.
 
-    A collection is a named set of records that all nodes share. Each format is named after the
-    version that introduced it.
+    Each format is named after the version that introduced it.
 
     Attributes:
         is_plain: Whether values such as dates always lose their types and are read back as strings,

@@ -31,8 +31,8 @@ if IS_POSIX:
 def worker_settings(settings: Settings) -> Settings:
     """Return the settings for this worker process, with its own node name and state directory.
 
-    Call it once, in the worker. Ephemeral nodes (those in short-lived containers) and standalone
-    nodes need no name and no state directory, so their settings are returned unchanged.
+    Call it once, in the worker. Ephemeral nodes and standalone nodes need no name and no state
+    directory, so their settings are returned unchanged.
 
     Args:
         settings: The settings that all workers of this machine have in common. The workers are

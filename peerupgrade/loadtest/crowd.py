@@ -321,8 +321,8 @@ async def gathered(
         place: The store and the directory of the test.
         count: The number of nodes.
         processes: The number of processes that share the nodes.
-        whole: Whether the nodes have all features, including packets to each other (gossip) and an
-            HTTP server. In a small cluster, each such node gets a process of its own.
+        whole: Whether the nodes have all features, including gossip and an HTTP server. In a small
+            cluster, each such node gets a process of its own.
         module: The Python module that each process runs.
     """
     names = [f"n{number:04}" for number in range(count)]

@@ -213,9 +213,9 @@ class NodeWorker:
     ) -> int:
         """Create and start the named nodes, and return the id of this process.
 
-        Unless `whole` is set, the nodes neither exchange packets with each other (gossip) nor serve
-        HTTP. Unless `at_once` is set, they start in groups, each after the previous group was
-        admitted. Each keeps its state in a subdirectory of `home`.
+        Unless `whole` is set, the nodes neither gossip nor serve HTTP. Unless `at_once` is set,
+        they start in groups, each after the previous group was admitted. Each keeps its state in a
+        subdirectory of `home`.
         """
         if not whole:
             settings |= {"gossip": "", "listen": ""}

@@ -476,7 +476,7 @@ def completed_once(completed: Collection[str], completion: str) -> str | None:
 def hook_progresses(
     known: HookState | None, saved: HookState, epoch: int, newest_epoch: int
 ) -> str | None:
-    """Check a save of the progress of a hook, a function that runs once per upgrade (S17).
+    """Check a save of the progress of a hook (S17).
 
     Only the newest master may save, the progress must never fall, and nothing may be saved after
     the hook has succeeded. `saved` is the new progress, and `known` the previous one, if any.
@@ -495,7 +495,7 @@ def hook_progresses(
 def hooks_have_run(
     job: Job, announced: Collection[Version], hooks: Iterable[HookState]
 ) -> str | None:
-    """Check that the hooks (once-per-upgrade functions) of a version have succeeded (S17).
+    """Check that the hooks of a version have succeeded (S17).
 
     `job` says which versions are concerned, and whether to check the hooks that run before the
     acting version rises or those that run after it has risen. `announced` has the versions for
@@ -524,7 +524,7 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
 
 
 def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | None) -> str | None:
-    """Check that the acting version does not rise while a node-by-node upgrade forbids it (S21).
+    """Check that the acting version does not rise while a rollout forbids it (S21).
 
     A rise is forbidden while the upgrade is paused, rolled back or a downgrade. It is also
     forbidden while the new release is still on trial: during the bake time, for which all nodes
@@ -671,8 +671,7 @@ def nothing_upgraded_while_frozen(
 ) -> str | None:
     """Check that no node is upgraded and the acting version does not rise during a freeze (S26).
 
-    A freeze is a period for which operators have forbidden upgrades. Return the violation as text,
-    or None.
+    Return the violation as text, or None.
 
     Args:
         before: The cluster's state before a write by the master.
@@ -769,8 +768,8 @@ def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) ->
 def returned_when_healthy(member: Member) -> str | None:
     """Check that a member's program is healthy when a script reports it as up again (S37).
 
-    With that report, the script gives back its permission to take the member down, so that the next
-    node can be taken down. Return the violation as text, or None.
+    With that report, the script gives back its slot, so that the next node can be taken down.
+    Return the violation as text, or None.
     """
     if is_healthy(member.health):
         return None

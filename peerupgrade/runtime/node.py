@@ -271,8 +271,8 @@ class Node(OldNode):
             provisional: Pass True if the new behaviour stores nothing, so that it can be taken
                 back. It is then also active during the probation: an optional trial period before
                 the acting version rises.
-            fallback: The answer of a node in a short-lived container that has started while the
-                store is down, and does not know the acting version yet.
+            fallback: The answer of an ephemeral node that has started while the store is down, and
+                does not know the acting version yet.
 
         Raises:
             VersionError: The version cannot be read.
@@ -297,13 +297,11 @@ class Node(OldNode):
             name: The name that `peerupgrade why` shows if the operation delays an upgrade.
 
         Yields:
-            The version. It is "" if a node in a short-lived container serves before it knows the
-            acting version.
+            The version. It is "" if an ephemeral node serves before it knows the acting version.
 
         Raises:
             SuspendedError: The node may not serve now. If its process was frozen for longer than
-                its lease (a membership that expires unless it is renewed), it first waits a moment
-                to be admitted again.
+                its lease, it first waits a moment to be admitted again.
         """
         guards = self._process.run.guards
         operation = guards.begin_if_steady(name)

@@ -32,8 +32,8 @@ _LOST_ANSWERS = 0.2
 class Orchestrator:
     """A simulated script that upgrades one node after the other.
 
-    It asks the store for permission (a slot) before it takes a node down. If the script dies, the
-    next script of the same name takes over its slot.
+    It asks the store for a slot before it takes a node down. If the script dies, the next script of
+    the same name takes over its slot.
     """
 
     world: Kernel
@@ -44,8 +44,8 @@ class Orchestrator:
     def begin(self) -> None:
         """Start the simulated upgrade script.
 
-        If an earlier script of the same name still holds the permission to take a node down, this
-        script upgrades that node first.
+        If an earlier script of the same name still holds the slot of a node, this script upgrades
+        that node first.
         """
         slots = self.world.store.state.slots.values()
         adopted = next((slot.id for slot in slots if slot.by == self.name), None)
@@ -92,7 +92,7 @@ class Orchestrator:
         return installed == record.acting and machine.version + 1 < len(self.world.versions)
 
     def _take_down(self, machine: Machine) -> None:
-        """Stop a node and upgrade it, if the script still has permission to take it down.
+        """Stop a node and upgrade it, if the script still has its slot.
 
         The store is asked again at the last moment, because the member may have restarted. Without
         the permission, the script starts over. If the node may not be upgraded now, the script
@@ -113,7 +113,7 @@ class Orchestrator:
             self._later(lambda: self._wait_for(machine.name))
 
     def _wait_for(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
-        """Give back the permission to take a node down, and then continue with the next node.
+        """Give back the slot, and then continue with the next node.
 
         This is retried until the store accepts it, or no longer knows the permission. With the
         `outcome` UP, the store accepts it once the node has been down and serves again. UNUSED says

@@ -143,7 +143,7 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
 
 
 def _return_slots(world: World) -> None:
-    """Give back the permissions to take nodes down that are left over from upgrade scripts.
+    """Give back slots that are left over from upgrade scripts.
 
     Permissions that belong to a rollout are left alone, because the rollout gives them back itself.
     """

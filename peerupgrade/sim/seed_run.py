@@ -225,8 +225,7 @@ def _has_converged(world: World) -> bool:
 def _is_gossip_consistent(world: World) -> bool:
     """True if all running nodes agree, by gossip, on which nodes exist and on their states.
 
-    Gossip is the packets that nodes send to each other directly. Every simulated machine must be
-    among the nodes that they list.
+    Every simulated machine must be among the nodes that they list.
     """
     rosters = [
         machine.node.gossip.roster

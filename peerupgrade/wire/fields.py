@@ -58,8 +58,8 @@ class RecordChange(Struct, frozen=True):
     Attributes:
         before, after: Hashes that identify the cluster's state before and after the change.
         fields: The changed fields, in the form that they have in the store.
-        rollout: The changes to the progress of the node-by-node upgrade, as JSON. It is "" if there
-            are none, or if `fields` has that progress in full.
+        rollout: The changes to the progress of the rollout, as JSON. It is "" if there are none, or
+            if `fields` has that progress in full.
     """
 
     before: str
@@ -116,7 +116,7 @@ def tombstone_from_fields(fields: Mapping[str, str]) -> Tombstone:
 
 
 def slot_from_fields(fields: Mapping[str, str]) -> Slot:
-    """Parse the store's entry for a slot, which is the permission to take one node down.
+    """Parse the store's entry for a slot.
 
     Raises:
         DataError: A field cannot be read, or one without a default is missing.
@@ -125,7 +125,7 @@ def slot_from_fields(fields: Mapping[str, str]) -> Slot:
 
 
 def hook_from_fields(fields: Mapping[str, str]) -> HookState:
-    """Parse the stored progress of a function that runs once per upgrade, such as a migration.
+    """Parse the stored progress of a hook.
 
     Raises:
         DataError: A field cannot be read, or one without a default is missing.

@@ -94,7 +94,7 @@ class Key:
 
 
 class Keyring:
-    """The keys that encrypt the packets which nodes send to each other directly (gossip).
+    """The keys that encrypt gossip.
 
     The first key encrypts, and all of them decrypt, so that a key can be replaced node by node.
 

@@ -98,7 +98,7 @@ def packet_to_bytes(packet: Packet) -> bytes:
 
 
 def packet_from_bytes(payload: bytes) -> Packet:
-    """Decode a packet from another node (gossip), after any encryption has been removed.
+    """Decode a gossip packet, after any encryption has been removed.
 
     Raises:
         FrameError: The kind is unknown, or the payload is invalid.

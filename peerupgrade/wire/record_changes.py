@@ -29,7 +29,7 @@ _TURNS = ("turns", "preparing")
 
 
 class _Turns(Struct, frozen=True):
-    """What has changed in a cluster's node-by-node upgrade between two of its states.
+    """What has changed in a cluster's rollout between two of its states.
 
     Attributes:
         given: The new or changed orders, each of which tells one node to prepare or to upgrade.
@@ -62,7 +62,7 @@ _decode_change = msgspec.json.Decoder(_RolloutChange).decode
 
 
 def rollout_change(before: Rollout | None, after: Rollout | None) -> str:
-    """Encode as JSON how the progress of a node-by-node upgrade has changed.
+    """Encode as JSON how the progress of a rollout has changed.
 
     Return "" if nothing has changed. Also return "" if the change cannot be given as a difference,
     as when an upgrade begins or ends. The new progress must then be sent in full.

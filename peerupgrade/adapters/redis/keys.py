@@ -70,10 +70,7 @@ class Keys:
 
     @property
     def epoch(self) -> str:
-        """The key under which a server of the master's election keeps the highest epoch.
-
-        The epoch is a number that grows with each new master.
-        """
+        """The key under which a server of the master's election keeps the highest epoch."""
         return self._named("epoch")
 
     @property
@@ -122,21 +119,17 @@ class Keys:
 
     @property
     def steps(self) -> str:
-        """The key of the hash with the progress of the application's once-per-upgrade functions."""
+        """The key of the hash with the progress of the application's hooks."""
         return self._named("steps")
 
     def records(self, collection: str) -> str:
-        """Return the key of the hash that holds the documents of a collection.
-
-        A collection is a named set of documents that all nodes share.
-        """
+        """Return the key of the hash that holds the documents of a collection."""
         return self._named(f"data:{collection}")
 
     def data(self, collection: str) -> tuple[str, ...]:
         """Return all Redis keys of a collection, in the order that the Lua scripts expect.
 
-        A collection is a named set of records that all nodes share. Besides the key of its records,
-        it has keys for bookkeeping, such as their expiry times.
+        Besides the key of its records, it has keys for bookkeeping, such as their expiry times.
         """
         kinds = ("about", "expiry", "parked", "skipped")
         named = (self._named(f"{kind}:{collection}") for kind in kinds)

@@ -113,7 +113,7 @@ def _progress(
 
 
 class HookProgress(Struct, frozen=True):
-    """The progress of a hook, a function such as a migration that runs once for the cluster.
+    """The progress of a hook.
 
     `remaining_s` is an estimate, or None if it is unknown.
     """
@@ -123,7 +123,7 @@ class HookProgress(Struct, frozen=True):
 
     @property
     def share(self) -> float:
-        """The completed fraction of a run-once function such as a migration, from 0 to 1."""
+        """The completed fraction of a hook, from 0 to 1."""
         if self.state.finished:
             return 1.0
         return min(1.0, self.state.done / self.state.total) if self.state.total else 0.0
@@ -133,9 +133,9 @@ class HookProgress(Struct, frozen=True):
 def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     """Return the versions whose hooks must run in the current phase of the upgrade.
 
-    Hooks are functions that run once for the cluster, before or after the acting version rises. A
-    version counts if a member has hooks for it, if the cluster record notes that a member had some
-    that have not begun, or if one of its hooks has begun, and is neither finished nor withdrawn.
+    A version counts if a member has hooks for it, if the cluster record notes that a member had
+    some that have not begun, or if one of its hooks has begun, and is neither finished nor
+    withdrawn.
     """
     record = snapshot.record
     job = record.job if record is not None else None
@@ -186,8 +186,7 @@ def _is_withdrawn(hook: HookState, record: ClusterRecord, job: Job) -> bool:
 def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedRecord:
     """Return the cluster record with a note of the hooks that members have for this upgrade.
 
-    Hooks are functions that run once for the cluster, such as migrations. Once noted, they remain
-    due even if the programs that have them leave, or are rolled back.
+    Once noted, they remain due even if the programs that have them leave, or are rolled back.
     """
     hooks = {
         (phase, version)
@@ -201,10 +200,7 @@ def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedReco
 
 
 def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
-    """Return the serving members that can run the due hooks of all the `wanted` versions.
-
-    Hooks are functions that run once for the cluster, such as migrations.
-    """
+    """Return the serving members that can run the due hooks of all the `wanted` versions."""
     job = snapshot.record.job if is_formed(snapshot) else None
     if job is None:
         return []
@@ -217,7 +213,7 @@ def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[s
 
 
 def hook_versions(member: Member, phase: str) -> frozenset[Version]:
-    """Return the versions for which a member has hooks, functions that run once per cluster.
+    """Return the versions for which a member has hooks.
 
     `phase` selects those that run before the acting version rises, or the migrations after it.
     """
@@ -238,8 +234,8 @@ def has_command(member: Member, phase: str) -> bool:
 def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
     """True if the due hooks exist both as agents' commands and as programs' functions.
 
-    Hooks, such as migrations, run once for the cluster. The master runs them, and can run only the
-    kind that it has itself, so no master could run them all.
+    The master runs them, and can run only the kind that it has itself, so no master could run them
+    all.
     """
     kinds = {
         has_command(member, job.phase)
@@ -252,8 +248,7 @@ def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
 def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
     """Return the progress of every due hook that has begun.
 
-    Hooks are functions that run once for the cluster, such as migrations. `now_ms` is the time on
-    the store's clock.
+    `now_ms` is the time on the store's clock.
     """
     due = _begun_hooks(snapshot)
     return [

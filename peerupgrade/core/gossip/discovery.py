@@ -25,7 +25,7 @@ _ANSWER_S = 5.0  # how long a member may take to answer an introduction
 
 @dataclass(slots=True)
 class Discovery:
-    """A node's search for other nodes to exchange pings and news with (gossip).
+    """A node's search for other nodes to gossip with.
 
     `join` has the addresses from the node's settings. Further addresses come from the store, but
     only those in the node's own `network`.
@@ -98,10 +98,9 @@ class Discovery:
     ) -> tuple[dict[str, str], list[Member]]:
         """Find the store's members that are not among the nodes `known` to gossip.
 
-        Gossip is the nodes' direct pinging of each other. The result is a pair. First come the
-        gossip addresses of these members, by name. Second come the serving ones among them that
-        were contacted last time, and have not answered. Both are empty if the last search was too
-        recent.
+        The result is a pair. First come the gossip addresses of these members, by name. Second come
+        the serving ones among them that were contacted last time, and have not answered. Both are
+        empty if the last search was too recent.
 
         A member is ignored if its entry is older than `unverified_since_ms`, when the store was
         last found to have restarted or been replaced. Its address may belong to another cluster.

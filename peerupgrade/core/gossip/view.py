@@ -19,7 +19,7 @@ _UNREACHABLE = (Condition.SUSPECT, Condition.FAILED)
 
 
 class Sighting(Struct, frozen=True):
-    """What this node knows about one node from the pings and news that nodes exchange (gossip).
+    """What this node knows about one node from gossip.
 
     Attributes:
         heartbeat: The latest state that was gossiped about the node.
@@ -33,7 +33,7 @@ class Sighting(Struct, frozen=True):
 
 
 class GossipView(Struct, frozen=True):
-    """One node's view of which nodes are reachable, from their pings and news (gossip).
+    """One node's view of which nodes are reachable, from gossip.
 
     It includes the node itself once the store has admitted it.
 

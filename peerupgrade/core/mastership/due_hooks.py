@@ -20,11 +20,7 @@ from peerupgrade.core.raising.blockers import is_raise_blocked
 
 @dataclass(slots=True)
 class DueHooks:
-    """Starts and stops the program's hooks and migrations while this node is master.
-
-    Both are functions that run once for the cluster: either before the acting version rises, or, as
-    migrations, afterwards.
-    """
+    """Starts and stops the program's hooks and migrations while this node is master."""
 
     # The versions for which this node's program has hooks, by phase.
     available: Mapping[str, frozenset[Version]] = field(default_factory=dict)
@@ -38,12 +34,12 @@ class DueHooks:
         self.failure, self.needs_other_master, self.finished = "", False, None
 
     def stop(self) -> list[Effect]:
-        """Interrupt the program's run-once functions ("hooks"), such as migrations."""
+        """Interrupt the program's hooks."""
         running, self._running = self._running, None
         return [] if running is None else [StopHooks()]
 
     def succeed(self, job: Job) -> bool:
-        """Note that the hooks of `job`, run-once functions such as migrations, have succeeded.
+        """Note that the hooks of `job` have succeeded.
 
         The result is False, and nothing is noted, if this node is no longer running that job.
         """
@@ -53,7 +49,7 @@ class DueHooks:
         return True
 
     def fail(self, job: Job, error: str) -> bool:
-        """Note that a hook of `job`, a run-once function such as a migration, has failed.
+        """Note that a hook of `job` has failed.
 
         The result is False, and nothing is noted, if this node is no longer running that job.
         """
@@ -63,7 +59,7 @@ class DueHooks:
         return True
 
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
-        """Start the run-once functions ("hooks") that are due, and stop those no longer due.
+        """Start the hooks that are due, and stop those no longer due.
 
         This master's number (`epoch`) and the `token` of its lock are passed on, so that the store
         refuses to save the hooks' progress once another node is master.

@@ -111,8 +111,8 @@ class Mastership:
     """One node's part in the election of the master.
 
     The node competes for a lock that expires. It becomes master if a majority of the lock servers,
-    including the store, grant it. It then keeps extending the lock. `epoch` is a number that grows
-    with each new master. It is 0 unless this node is the master.
+    including the store, grant it. It then keeps extending the lock. `epoch` is 0 unless this node
+    is the master.
     """
 
     node_id: str

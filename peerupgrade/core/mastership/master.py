@@ -105,8 +105,7 @@ _DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clo
 class Master:
     """The work of the master: reading the store, making decisions and writing them back.
 
-    `epoch` is a number that grows with each new master. It is 0, and this object is idle, while the
-    node is not the master.
+    `epoch` is 0, and this object is idle, while the node is not the master.
     """
 
     timers: Timers
@@ -431,9 +430,9 @@ class Master:
     ) -> list[Effect]:
         """Handle the store's reply to a request to take or return slots.
 
-        A slot is the permission to take a member down, and `done` says whether the store has
-        carried out the request. The master takes a member down only under a slot that the store has
-        acknowledged, because no failover loses such a slot (R29).
+        `done` says whether the store has carried out the request. The master takes a member down
+        only under a slot that the store has acknowledged, because no failover loses such a slot
+        (R29).
         """
         assert self.snapshot is not None
         self._own_slots = self._own_slots.difference(request.ids)

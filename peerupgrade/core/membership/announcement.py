@@ -36,7 +36,7 @@ class Announcement(Struct, frozen=True):
         """True if `record` is the one in which the master announced the acknowledged rise.
 
         The rise is that of the acting version. Records are compared by their revision and their
-        master's number (epoch).
+        epoch.
         """
         return record.revision == self.revision and record.epoch == self.epoch
 

@@ -86,8 +86,7 @@ class NodeConfig(Struct, frozen=True):
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
         """The versions for which this node has hooks, as it reports them to the store.
 
-        Hooks are functions that run once for the cluster. They are listed by phase: before or after
-        the acting version rises.
+        They are listed by phase: before or after the acting version rises.
         """
         announced = {
             str(phase): tuple(sorted(versions))
@@ -106,6 +105,6 @@ class NodeConfig(Struct, frozen=True):
 
         Only after this quarantine is the store trusted again. It lasts at least one lease, so that
         members that are cut off have stopped serving by then (R16). That minimum does not apply to
-        an ephemeral node (one in a container), whose program keeps serving after its lease anyway.
+        an ephemeral node, whose program keeps serving after its lease anyway.
         """
         return max(round(self.quarantine_s * 1000), 0 if self.ephemeral else self.store_lease_ms)

@@ -116,8 +116,7 @@ class Membership:
     def provisional(self) -> Version | None:
         """The next acting version, if its behaviour is already on provisionally; otherwise None.
 
-        That is so during probation, a period before the acting version rises in which the new
-        behaviour can still be taken back.
+        That is so during probation.
         """
         return self.switch.provisional
 
@@ -263,12 +262,11 @@ class Membership:
     def record_for_gossip(self) -> ClusterRecord | None:
         """The cluster record that this node compares with those of other nodes by gossip.
 
-        Gossip is the packets that nodes send directly to each other; a node with an older record is
-        sent the newer one. A serving member uses the record on its disk. Any other node does not
-        save records, so it uses the newest one that it knows, and thus still learns of newer ones
-        to show to operators. The result is None if there is no record, or if a node that does not
-        serve knows only a record that it cannot trust, such as one from before the store lost
-        writes.
+        A node with an older record is sent the newer one. A serving member uses the record on its
+        disk. Any other node does not save records, so it uses the newest one that it knows, and
+        thus still learns of newer ones to show to operators. The result is None if there is no
+        record, or if a node that does not serve knows only a record that it cannot trust, such as
+        one from before the store lost writes.
         """
         if self.registration.member_state is MembershipState.SERVING:
             return self.persisted_state.record
@@ -355,8 +353,8 @@ class Membership:
         """True if the store is not trusted yet, but another node has sent the acting version.
 
         A store that may have lost writes can stay untrusted for as long as a member's lease lasts.
-        An ephemeral node (one in a container) does not wait that long, and uses the acting version
-        from the other node (R53).
+        An ephemeral node does not wait that long, and uses the acting version from the other node
+        (R53).
         """
         return self.peer_record is not None and self.view is not None and not self.view.verified
 

@@ -484,8 +484,8 @@ class Session:
     def _excluded(self, reason: str) -> list[Effect]:
         """Stop serving, because this node was removed ("excluded") from the cluster.
 
-        No operator restarts an ephemeral node, one in a container. So such a node joins again by
-        itself, as if newly started.
+        No operator restarts an ephemeral node. So such a node joins again by itself, as if newly
+        started.
         """
         own = self._own
         if not own.config.ephemeral or own.leaves is not None:
@@ -503,8 +503,7 @@ class Session:
     def _forget_record(self, view: View) -> list[Effect]:
         """Drop the cluster record on this node's disk, and join the store's cluster afresh.
 
-        An ephemeral node, one in a container, does so if the store has lost the record that the
-        node had saved.
+        An ephemeral node does so if the store has lost the record that the node had saved.
         """
         own = self._own
         known, stored = own.persisted_state.record, view.record

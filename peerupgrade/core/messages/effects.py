@@ -172,7 +172,7 @@ class WatchMembers(Struct, frozen=True):
 
 
 class RunHooks(Struct, frozen=True):
-    """Run the program's due hooks, functions such as migrations that run once for the cluster.
+    """Run the program's due hooks.
 
     They run in order, except those that have succeeded. Runs that were started earlier are ended
     first. Progress is saved with this master's number (`epoch`) and the `token` of its lock, so

@@ -31,8 +31,8 @@ class ReadRecord(Struct, frozen=True):
 class ReadSnapshot(Struct, frozen=True):
     """Read the cluster's whole state from the store, but no documents of shared data.
 
-    That is its record, members, exclusions, permissions to take members down, counters of
-    documents, and the progress of run-once functions such as migrations.
+    That is its record, members, exclusions, slots, counters of documents, and the progress of
+    hooks.
 
     With `calls_roll`, the store also asks all members to check in now.
     """
@@ -246,8 +246,7 @@ class SetFreezes(Struct, frozen=True):
 class SetBake(Struct, frozen=True):
     """End the bake time early, so that the acting version may rise now.
 
-    The bake time is how long all members must run a release before the acting version rises. The
-    store ends it only if the cluster record still has this `revision`.
+    The store ends it only if the cluster record still has this `revision`.
     """
 
     revision: int
@@ -273,7 +272,7 @@ class SetRepartition(Struct, frozen=True):
 
 
 class TakeSlot(Struct, frozen=True):
-    """Ask for a slot, the permission to take a member down.
+    """Ask for a slot.
 
     Attributes:
         budget: How many members may be down at the same time.
@@ -298,7 +297,7 @@ class TakeSlot(Struct, frozen=True):
 
 
 class SlotOutcome(StrEnum):
-    """What became of a member whose slot (the permission to take it down) is being returned.
+    """What became of a member whose slot is being returned.
 
     The member is up again, was never taken down, or has left the cluster for good.
     """
@@ -309,7 +308,7 @@ class SlotOutcome(StrEnum):
 
 
 class ReturnSlot(Struct, frozen=True):
-    """Return a member's slot, the permission to take that member down.
+    """Return a member's slot.
 
     The store checks the `outcome`, such as that the member is up again or has left the cluster. A
     master identifies itself with the `token` of its lock and its number (`epoch`). `others` names
@@ -325,10 +324,7 @@ class ReturnSlot(Struct, frozen=True):
 
     @property
     def ids(self) -> tuple[str, ...]:
-        """The names of all members whose slot this request returns.
-
-        A slot is the permission to take one member down.
-        """
+        """The names of all members whose slot this request returns."""
         return (self.id, *self.others)
 
 
@@ -371,7 +367,7 @@ class Commit(Struct, frozen=True):
 
 
 class SaveHook(Struct, frozen=True):
-    """Save the progress of a hook, a function such as a migration that runs once per cluster.
+    """Save the progress of a hook.
 
     Attributes:
         checkpoint: Where the hook continues, as JSON that only the hook understands.

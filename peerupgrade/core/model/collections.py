@@ -20,8 +20,7 @@ class Parked(Struct, frozen=True):
 class CollectionView(Struct, frozen=True):
     """The store's counters for one collection of shared data, without the documents themselves.
 
-    A collection is a named set of documents. After an upgrade, the nodes convert them to the
-    formats of the new acting version.
+    After an upgrade, the nodes convert its documents to the formats of the new acting version.
 
     Attributes:
         counts: The number of documents in each format.

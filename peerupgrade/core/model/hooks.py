@@ -15,7 +15,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class HookPhase(StrEnum):
-    """When a run-once function ("hook") runs: before the acting version rises, or after it."""
+    """When a hook runs: before the acting version rises, or after it."""
 
     BEFORE = "before"  # after the admission floor has risen, before the acting version does
     MIGRATION = "migration"  # after all members have settled, before the data version rises
@@ -24,9 +24,8 @@ class HookPhase(StrEnum):
     def command(self) -> str:
         """The key, such as "before_command", by which an agent reports a command for this phase.
 
-        The phase is either before the acting version rises, or after. Such a command runs once for
-        the cluster in every upgrade, whereas the hook functions of an embedded program belong to
-        particular versions.
+        Such a command runs once for the cluster in every upgrade, whereas the hook functions of an
+        embedded program belong to particular versions.
         """
         return f"{self}_command"
 
@@ -38,7 +37,7 @@ REVERSIBLE = '"reversible"'
 
 
 class HookState(Struct, frozen=True):
-    """The progress of a hook, a function such as a migration that runs once for the cluster.
+    """The progress of a hook.
 
     Attributes:
         phase, version: Whether the hook runs before or after the acting version rises, and for
@@ -66,10 +65,7 @@ class HookState(Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The key under which the store keeps this progress: the hook's phase, version and name.
-
-        A hook is a function, such as a migration, that runs once for the cluster.
-        """
+        """The key under which the store keeps this progress: the hook's phase, version and name."""
         return f"{self.phase} {self.version.key} {self.name}"
 
     @property
@@ -81,8 +77,7 @@ class HookState(Struct, frozen=True):
     def forbids_downgrade(self) -> bool:
         """True if this hook, once it has begun, rules out a downgrade to below the hook's version.
 
-        A hook is a function or command, such as a migration, that runs once for the cluster. A
-        function of the program always rules out the downgrade. An agent's command runs for every
+        A function of the program always rules out the downgrade. An agent's command runs for every
         version, so the same rule would forbid all downgrades. A command therefore counts only if it
         is a migration of which some attempt has not reported that it can be reversed.
         """
@@ -92,7 +87,7 @@ class HookState(Struct, frozen=True):
 
 
 def command_hook_name(phase: HookPhase, downgrades: int) -> str:
-    """Return the name under which the store records an agent's once-per-upgrade command.
+    """Return the name under which the store records an agent's hook command.
 
     `downgrades` is how often the acting version has been lowered. It is part of the name, so that
     the command runs again after each downgrade.
@@ -101,7 +96,7 @@ def command_hook_name(phase: HookPhase, downgrades: int) -> str:
 
 
 class Job(Struct, frozen=True):
-    """A set of run-once functions ("hooks") that are due, before or after the acting version rises.
+    """A set of hooks that are due, before or after the acting version rises.
 
     These are the hooks of all versions newer than `above`, up to and including `upto`.
     """
@@ -111,9 +106,5 @@ class Job(Struct, frozen=True):
     upto: Version
 
     def covers(self, phase: str, version: Version) -> bool:
-        """True if the hooks of the given phase and version are part of this job.
-
-        Hooks are functions, such as migrations, that run once for the cluster, and a job is the set
-        of hooks that are due. The phase is either before or after the acting version rises.
-        """
+        """True if the hooks of the given phase and version are part of this job."""
         return phase == self.phase and self.above < version <= self.upto

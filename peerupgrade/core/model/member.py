@@ -155,10 +155,9 @@ class Member(Struct, frozen=True):
     def gossips_here(self, unverified_since_ms: int) -> bool:
         """True if the member has a gossip address that can be trusted to belong to this cluster.
 
-        Gossip is the nodes' direct pinging of each other. A store that was copied from another
-        cluster also has the addresses of that cluster's nodes. So an address counts only if the
-        member's entry has changed since `unverified_since_ms`, when the store was last found to
-        have restarted or been replaced.
+        A store that was copied from another cluster also has the addresses of that cluster's nodes.
+        So an address counts only if the member's entry has changed since `unverified_since_ms`,
+        when the store was last found to have restarted or been replaced.
         """
         return bool(self.gossip) and self.changed_at_ms >= unverified_since_ms
 
@@ -195,15 +194,14 @@ _ROLLOUT = "rollout "
 
 
 def slot_owner(rollout_id: str) -> str:
-    """Return the name under which a rollout holds slots, the permissions to take members down."""
+    """Return the name under which a rollout holds slots."""
     return _ROLLOUT + rollout_id
 
 
 def rollout_of(owner: str) -> str:
     """Extract the rollout's id from the name of the owner of a slot.
 
-    A slot is the permission to take one member down. The result is "" if the owner is not a
-    rollout, but an operator or a script.
+    The result is "" if the owner is not a rollout, but an operator or a script.
     """
     return owner.removeprefix(_ROLLOUT) if owner.startswith(_ROLLOUT) else ""
 
@@ -223,10 +221,7 @@ class Slot(Struct, frozen=True):
 
     @property
     def rollout_id(self) -> str:
-        """The id of the rollout that holds this slot; "" if an operator or a script holds it.
-
-        A slot is the permission to take one member down.
-        """
+        """The id of the rollout that holds this slot; "" if an operator or a script holds it."""
         return rollout_of(self.by)
 
 

@@ -267,7 +267,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         """True if documents must not be written in this format, because it is too new for now.
 
         That applies during a downgrade. It also applies to the next version's formats during
-        probation, the period in which that version's behaviour is on but can still be taken back.
+        probation.
         """
         allowed = self.formats_allowed
         barred = self.probation.formats if self.probation is not None else ()
@@ -276,7 +276,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return format_ in barred or (allowed is not None and format_ not in allowed)
 
     def freeze_at(self, now_ms: int) -> Freeze | None:
-        """Return the freeze, a period without upgrades, that is in force at `now_ms`; or None.
+        """Return the freeze that is in force at `now_ms`; or None.
 
         The time is on the store's clock. If several freezes overlap, the one that ends last is
         returned.
@@ -307,11 +307,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def awaits_probation(self) -> bool:
-        """True while the acting version must not rise, because a probation has yet to pass.
-
-        A rollout can ask for a probation: a period before the rise in which the new version's
-        behaviour is on, but can still be taken back.
-        """
+        """True while the acting version must not rise, because a probation has yet to pass."""
         if self.rollout is None or not self.rollout.strategy.probation_ms:
             return False
         return self.probation is None or not self.probation.is_over
@@ -373,7 +369,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def job(self) -> Job | None:
-        """The run-once functions, such as migrations, that are due now; None if there are none.
+        """The hooks that are due now; None if there are none.
 
         They are described by a range of versions, and by whether they run before or after the
         acting version rises. An operator's pause does not change the result.

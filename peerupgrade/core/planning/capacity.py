@@ -23,7 +23,7 @@ class PlannedNode(Struct, frozen=True):
         is_reachable: False if its lease has ended or it does not answer other nodes' pings.
         is_master: Whether it is master now.
         hands_over: Whether it passes the role of master to another node before it is taken down.
-        slot_by: Who holds its slot, the permission to take it down; "" if nobody does.
+        slot_by: Who holds its slot; "" if nobody does.
         serves: Whether it is reachable, and operates at the acting version.
     """
 

@@ -80,10 +80,10 @@ def refusal_blockers(
 ) -> list[Blocker]:
     """Return a blocker if the cluster would refuse members with the planned version.
 
-    A blocker is a reason why an upgrade cannot finish; the list is empty if there is none. `lowest`
-    is the oldest version that the planned release supports. `waits` says whether there are any
-    members to upgrade. If there are none, a blocker is returned only for a version that is too old.
-    `intermediate` describes a version that the cluster must reach first, for the remedy.
+    The list is empty if there is none. `lowest` is the oldest version that the planned release
+    supports. `waits` says whether there are any members to upgrade. If there are none, a blocker is
+    returned only for a version that is too old. `intermediate` describes a version that the cluster
+    must reach first, for the remedy.
     """
     rule = decide_admission(record, version, lowest, is_member=True).rule
     too_old = rule in (Rule.INSTALLED_BELOW_ACTING, Rule.INSTALLED_BELOW_FLOOR)

@@ -23,10 +23,7 @@ _LAG_MS = 1000  # how far the master's estimate of the store's clock may be behi
 
 
 class PlannedHooks(Struct, frozen=True):
-    """The hooks of one phase and version that an upgrade would run, and the members that have them.
-
-    Hooks are functions that run once for the cluster, before or after the acting version rises.
-    """
+    """The hooks that a planned upgrade would run in one phase, for one version."""
 
     phase: HookPhase
     version: Version
@@ -51,8 +48,7 @@ class PlannedConversion(Struct, frozen=True):
 def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
     """Return the hooks, such as migrations, that an upgrade to `version` would run.
 
-    A hook is a function that runs once for the cluster. Only hooks that some member has already
-    reported can be listed.
+    Only hooks that some member has already reported can be listed.
     """
     if not is_formed(snapshot):
         return ()

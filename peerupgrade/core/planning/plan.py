@@ -57,8 +57,7 @@ class Plan(Struct, frozen=True):
         skipped: The members that would be left out.
         zones: How many members each zone has, and how many serve or may be down, sorted by name.
         hold: An operator's order that keeps the acting version from rising, if there is one.
-        steps: The run-once functions, such as migrations, that would run, as far as members have
-            announced them.
+        steps: The hooks that would run, as far as members have announced them.
         conversions: The conversion to new formats of each non-empty collection of shared data.
         current_blockers: What blocks the upgrade in progress.
         blockers: What would block the planned upgrade.

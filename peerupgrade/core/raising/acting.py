@@ -166,8 +166,7 @@ class MasterKnowledge(Struct, frozen=True):
 
     Attributes:
         durable: Whether the store's replicas have confirmed everything written so far.
-        hooks: Whether the application has hooks, run-once functions such as migrations, that must
-            succeed first.
+        hooks: Whether the application has hooks that must succeed first.
         hooks_done: The hooks that have succeeded since this node became master.
         data_read: Whether the snapshot's counters of shared data were read after all members had
             confirmed the acting version.
@@ -386,9 +385,9 @@ def _continue_raise(
 ) -> Decision | None:
     """Return the master's next step in an announced rise of the acting version.
 
-    The step gives the rise up if an operator's hold, a period without upgrades or a rollout forbids
-    it, if a member has an older release, if a newer one has superseded it, or if its bake time has
-    started over. The result is None while the master must wait.
+    The step gives the rise up if an operator's hold, a freeze or a rollout forbids it, if a member
+    has an older release, if a newer one has superseded it, or if its bake time has started over.
+    The result is None while the master must wait.
     """
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor

@@ -166,7 +166,7 @@ def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
     """True if members have yet to confirm the acting version, or it is expected to rise soon.
 
     It is expected to rise if all members have a newer release, and neither an operator's hold, a
-    period without upgrades (freeze) nor a rollout delays that.
+    freeze nor a rollout delays that.
     """
     record = snapshot.record
     if record is None or record.acting is None:
@@ -241,8 +241,8 @@ def _raise_blockers(
 def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
     """Yield a blocker for each order that keeps the acting version from rising.
 
-    That is an operator's hold, a period without upgrades (freeze), or a rollout. For any of these,
-    the master also gives up a raise that has already begun.
+    That is an operator's hold, a freeze, or a rollout. For any of these, the master also gives up a
+    raise that has already begun.
     """
     if record.hold is not None and not hold_ended(record, now_ms):
         yield cluster.hold(record)
@@ -428,7 +428,7 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
 
 
 def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return a blocker for each due hook, a run-once function, that has not succeeded yet."""
+    """Return a blocker for each due hook that has not succeeded yet."""
     record, begun = snapshot.record, hook_progress(snapshot, now_ms)
     if record is None or record.job is None:
         return []

@@ -206,10 +206,9 @@ def _hook_obstacles(
 ) -> Iterator[Obstacle]:
     """Yield an obstacle for each version whose hooks rule out a downgrade to `target`.
 
-    Hooks are functions, such as migrations, that run once for the cluster and cannot be undone.
-    Those of the versions above `target`, up to `acting`, count if the store says that they have
-    run. So do the functions that a member has registered for such a version, because reaching the
-    version has made them due.
+    Hooks cannot be undone. Those of the versions above `target`, up to `acting`, count if the store
+    says that they have run. So do the functions that a member has registered for such a version,
+    because reaching the version has made them due.
     """
     hooks = {
         (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade

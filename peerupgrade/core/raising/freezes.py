@@ -37,7 +37,7 @@ ChangeFreezes: TypeAlias = AddFreeze | RemoveFreeze
 
 
 def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
-    """Return the request to the store that adds or removes a freeze, a period without upgrades.
+    """Return the request to the store that adds or removes a freeze.
 
     The request also drops the freezes that are over.
 

@@ -42,11 +42,7 @@ def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> Cl
 
 
 def probation_ends_at_ms(record: ClusterRecord) -> int:
-    """Return when the running probation ends, by the store's clock; 0 if none is running.
-
-    Probation is a period before the acting version rises in which the next version's behaviour is
-    on, but can still be taken back.
-    """
+    """Return when the running probation ends, by the store's clock; 0 if none is running."""
     if record.probation is None or record.rollout is None or not record.awaits_probation:
         return 0
     return record.probation.began_at_ms + record.rollout.strategy.probation_ms

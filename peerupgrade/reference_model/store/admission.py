@@ -226,8 +226,8 @@ def _admitted_member(
 def report(tx: Transaction, request: Report) -> Reply:
     """Store what a member reports about itself, such as its versions, and renew its lease.
 
-    A lease is the time for which the membership lasts without another report. The reply is `Done`,
-    or says why the report was not stored, for example that the node is no longer a member.
+    The reply is `Done`, or says why the report was not stored, for example that the node is no
+    longer a member.
     """
     record = tx.state.record
     if record is None or record.identity != tx.identity:

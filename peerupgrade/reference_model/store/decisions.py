@@ -35,7 +35,7 @@ _DRAWN_GAPS = 1000  # between epochs that two servers may assign at the same tim
 
 
 def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
-    """Set or end an operator's order that stops the acting version from rising (a hold).
+    """Set or end a hold.
 
     If the request's `kind` is "pause", pause or resume the conversion of shared data instead.
     """

@@ -93,9 +93,8 @@ def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) 
 def write(tx: Transaction, request: Write) -> Reply:
     """Write or delete documents of one collection, all or none.
 
-    A collection is a named set of shared data. The reply is `Written`, or says why nothing was
-    written: for example, the sender's acting version is outdated, or a document has changed since
-    the sender read it.
+    The reply is `Written`, or says why nothing was written: for example, the sender's acting
+    version is outdated, or a document has changed since the sender read it.
     """
     refused = stale_reply(tx, request.origin)
     if refused is not None:
@@ -161,7 +160,7 @@ def fetch(tx: Transaction, request: Fetch) -> Fetched:
 
 
 def scan(tx: Transaction, request: Scan) -> Scanned:
-    """Read the next page of documents from a named set of shared data (a collection).
+    """Read the next page of documents from a collection.
 
     The request's cursor says where the page begins. The reply also has the cursor of the following
     page, which is "0" at the end.

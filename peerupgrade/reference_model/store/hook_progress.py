@@ -19,7 +19,7 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def save_hook(tx: Transaction, request: SaveHook) -> Reply:
-    """Save the progress of a hook, which is a function that the master runs once per upgrade.
+    """Save the progress of a hook.
 
     The save is refused if that master was replaced, if this hook is not supposed to run at this
     point of the upgrade, or if the hook has already succeeded.

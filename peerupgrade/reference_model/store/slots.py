@@ -19,7 +19,7 @@ from peerupgrade.reference_model.store.state import Transaction
 
 
 def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
-    """Grant permission to take members out of service, unless too many would then be out.
+    """Grant a slot, unless too many members would then be down.
 
     This permission is called a slot. The request names the members, and how many may be down at
     once. It is also refused if someone else has the slot of one of these members.
@@ -53,7 +53,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
 
 
 def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
-    """End a permission to take members out of service, once those members are up again.
+    """End a slot, once its members are up again.
 
     This permission is called a slot. The request may instead say that the members were never taken
     down, or that they have left the cluster.
@@ -97,7 +97,7 @@ def _down_members(tx: Transaction) -> set[str]:
     """Return the names of the members that count against the limit of nodes down at once.
 
     These are the members that have not confirmed the acting version, for example because they are
-    stopped, and those that someone has permission to take down.
+    stopped, and those that have a slot.
     """
     record, members = tx.state.record, tx.state.members.values()
     assert record is not None

@@ -44,7 +44,7 @@ ROUTINE_MAX = 500
 
 @dataclass(slots=True)
 class LockState:
-    """The master's lock on one server, and the highest master number (epoch) the server knows."""
+    """The master's lock on one server, and the highest epoch the server knows."""
 
     token: str = ""
     until_ms: int = 0
@@ -282,8 +282,8 @@ class Transaction:
     def is_fenced(self, epoch: int, token: str) -> bool:
         """True if the caller is no longer master, because a newer one has begun (R1).
 
-        The caller identifies itself by `epoch`, a number that grows with each new master, and by
-        the random `token` of its election. The store refuses the decisions of such a former master.
+        The caller identifies itself by `epoch` and by the random `token` of its election. The store
+        refuses the decisions of such a former master.
         """
         record = self.state.record
         if self.state.writers is not None:  # a partition does not know the tokens of masters
@@ -370,8 +370,8 @@ class Transaction:
     def has_freed_name(self, known: Member) -> bool:
         """True if the lease of a member has ended, so that another node may take its name (R51).
 
-        A lease is a membership that expires unless the node renews it. A member that has been taken
-        down for its upgrade keeps its name, because the rollout still needs it.
+        A member that has been taken down for its upgrade keeps its name, because the rollout still
+        needs it.
         """
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 
@@ -389,9 +389,8 @@ class Transaction:
     def put_member(self, member: Member) -> None:
         """Write a member and notify the master.
 
-        A script or a rollout may hold a permission to take this member down. If the member has now
-        gone down or restarted, that is noted on the permission, which can be given back only
-        afterwards (R29).
+        A script or a rollout may hold this member's slot. If the member has now gone down or
+        restarted, that is noted on the slot, which can be given back only afterwards (R29).
         """
         known = self.state.members.get(member.id)
         self.state.members[member.id] = member

@@ -176,7 +176,7 @@ class Driver:
         self._on_input(emitted)
 
     def receive_packet(self, packet: Packet, _source: str) -> None:
-        """Give the node's decision logic a packet that another node has sent directly (gossip)."""
+        """Give the node's decision logic a gossip packet."""
         self.feed(PacketReceived(packet))
 
     def _fail(self, error: BaseException) -> None:

@@ -124,7 +124,7 @@ class NodeConditions:
         await finishes_within(self._until(is_over), self._settings.lock_ttl_s + _RAISE_S)
 
     async def _wait_available(self, timeout_s: float | None, *, patient: bool) -> None:
-        """Wait for the admission of an ephemeral node (one in a short-lived container).
+        """Wait for the admission of an ephemeral node.
 
         Such a node prefers to stay available. So the wait also ends if the store is down, or if
         after `timeout_s` a restarted store is still being checked for lost writes. The program then

@@ -23,8 +23,8 @@ def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> Unavailab
     """Return an error if a restarted store will admit no node until an operator acts, or None.
 
     After a restart, the store admits nobody until each member has either checked it for lost
-    writes, or lost its lease. A lease is a membership that expires unless it is renewed. A dead
-    member without one therefore blocks the store until an operator starts or removes that member.
+    writes, or lost its lease. A dead member without a lease therefore blocks the store until an
+    operator starts or removes that member.
 
     `name` is the node that waits to be admitted, for the error message.
     """

@@ -134,7 +134,7 @@ class Operations:
         return not self.driver.stopped.is_set()
 
     def gossip(self) -> GossipView | None:
-        """Return which other nodes this node can reach with its direct packets (gossip).
+        """Return which other nodes this node can reach by gossip.
 
         Return None if gossip is turned off for this node.
         """

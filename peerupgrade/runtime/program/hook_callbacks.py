@@ -90,7 +90,7 @@ class StepContext(OldStepContext):
         self.checkpoint: Any = decode_json(state.checkpoint)
 
     async def save(self, checkpoint: Any, *, done: int = 0, total: int = 0) -> None:
-        """Save the progress of a once-per-upgrade function (a hook) in the store.
+        """Save the progress of a hook in the store.
 
         If the hook is interrupted, its next run finds the saved value in `context.checkpoint`.
         In a plain `def` hook, write `node.run_sync(context.save(...))`.
@@ -115,7 +115,7 @@ class StepContext(OldStepContext):
 
 
 class HookRecorder:
-    """Saves the progress of one hook (a function that runs once per upgrade) in the store.
+    """Saves the progress of one hook in the store.
 
     `state` is the progress so far. `keeps_types` says whether values such as dates may be saved
     with their types, which requires that every member's peerupgrade can read them.
@@ -131,14 +131,14 @@ class HookRecorder:
 
     @property
     def epoch(self) -> int:
-        """The sequence number of the master that runs this once-per-upgrade function.
+        """The sequence number of the master that runs this hook.
 
         Later masters have higher numbers.
         """
         return self._run.epoch
 
     async def save(self, **changes: Any) -> None:
-        """Save the progress of a once-per-upgrade function in the store, with these fields changed.
+        """Save the progress of a hook in the store, with these fields changed.
 
         Raises:
             RefusedError: Another node has become master, or the function is no longer due.
@@ -166,7 +166,7 @@ class HookRecorder:
         self.state = new
 
     async def save_failure(self, error: Exception) -> None:
-        """Save the error of a once-per-upgrade function in the store, where operators see it.
+        """Save the error of a hook in the store, where operators see it.
 
         If the store is down, the error is only in the local log.
         """
@@ -254,7 +254,7 @@ class Hooks:
     def register(
         self, phase: HookPhase, version: str, name: str, *, last: bool = False
     ) -> Register:
-        """Make a decorator that registers a hook: a function that the master runs once per upgrade.
+        """Make a decorator that registers a hook.
 
         Args:
             phase: Whether the hook runs before the acting version rises, or after it as a
@@ -293,7 +293,7 @@ class Hooks:
 
     @property
     def versions(self) -> Mapping[str, frozenset[Version]]:
-        """The versions for which once-per-upgrade functions are registered, by phase.
+        """The versions for which hooks are registered, by phase.
 
         The phase, which is the key, says whether the functions run before or after the acting
         version rises. The node announces these versions to the cluster.
@@ -304,7 +304,7 @@ class Hooks:
         return by_phase | {phase.command: frozenset() for phase in self._commands}
 
     async def run(self, effect: RunHooks, store: Store, thread: HookThread) -> None:
-        """Run the application's once-per-upgrade functions that are due and have not finished.
+        """Run the application's hooks that are due and have not finished.
 
         `effect` says which versions are due, and whether to run the functions that precede the rise
         of the acting version or those that follow it. Their progress is saved in `store`. The first

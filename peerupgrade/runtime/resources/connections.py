@@ -49,8 +49,7 @@ Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[tuple[Ports, Sequ
 def state_directory(settings: Settings) -> Path:
     """Return the directory in which a node saves its state.
 
-    An ephemeral node (one in a short-lived container) saves nothing, so it gets a path that does
-    not exist.
+    An ephemeral node saves nothing, so it gets a path that does not exist.
     """
     if settings.ephemeral:
         return Path("/nonexistent")
@@ -205,7 +204,7 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
 
 
 def _check_has_store(settings: Settings) -> None:
-    """Raise `ConfigError` if a node in a short-lived container is given no store.
+    """Raise `ConfigError` if an ephemeral node is given no store.
 
     Each such node would otherwise start its own store, and so form a cluster of its own.
     """

@@ -17,7 +17,7 @@ from peerupgrade.sim.redis_servers import SimStore
 
 @dataclass(slots=True)
 class HoldCheck:
-    """Remembers an operator's order that the acting version must not rise (a hold).
+    """Remembers a hold.
 
     Once the store has acknowledged a hold, it is remembered here even if the store loses it, so
     that the checker can notice a rise that the hold forbids. `generation` is the id of the cluster
@@ -44,7 +44,7 @@ class HoldCheck:
             self.hold = None  # also when the answer says that the release may be lost
 
     def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
-        """Forget the order not to raise the acting version (the hold) if the master has ended it.
+        """Forget the hold if the master has ended it.
 
         `before` and `record` are the state of the cluster before and after the master's change.
         """
@@ -52,7 +52,7 @@ class HoldCheck:
             self.hold = None
 
     def downgraded(self, record: ClusterRecord) -> None:
-        """Remember the order not to raise the acting version (the hold) that a downgrade has set.
+        """Remember the hold that a downgrade has set.
 
         `record` is the state of the cluster after the downgrade.
         """
@@ -69,7 +69,7 @@ class HoldCheck:
         return not 0 < self.hold.until_ms <= now_ms
 
     def store_verified(self, world: Kernel) -> None:
-        """Forget an order not to raise the acting version (a hold) if it is lost beyond recovery.
+        """Forget a hold if it is lost beyond recovery.
 
         That is so if the store has lost the hold, and no node could bring it back from its disk. A
         node cannot do that if it is unreachable, was refused or excluded, or has a release of

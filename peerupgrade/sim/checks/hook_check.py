@@ -26,9 +26,6 @@ def _no_versions() -> dict[HookPhase, set[Version]]:
 class HookCheck:
     """Checks that the saved progress of hooks only advances, and that no hook is skipped.
 
-    A hook is a function, such as a migration, that the master runs once for the cluster when the
-    acting version rises.
-
     Attributes:
         saved: The last saved progress of each hook.
         announced: The versions for which any member has had hooks since the acting version last
@@ -42,19 +39,13 @@ class HookCheck:
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
-        """After the store has lost writes, reset the expected progress of hooks to the stored one.
-
-        Hooks are functions, such as migrations, that run once for the cluster.
-        """
+        """After a loss of writes, reset the expected progress of hooks to the stored one."""
         record = store.state.record
         self.saved = dict(store.state.steps)
         self.newest_epoch = record.epoch if record is not None else 0
 
     def floor_raised(self, store: SimStore) -> None:
-        """Start noting which hooks the members have, as a rise of the acting version has begun.
-
-        Hooks are functions, such as migrations, that must run once for that rise.
-        """
+        """Start noting which hooks the members have, as a rise of the acting version has begun."""
         self.announced = _no_versions()
         self._note_announced(store)
 
@@ -64,10 +55,7 @@ class HookCheck:
                 self.announced[phase] |= hook_versions(member, phase)
 
     def observe(self, store: SimStore, request: SaveHook, reply: Reply) -> None:
-        """Check that a hook's saved progress comes from the newest master, and does not go back.
-
-        A hook is a function, such as a migration, that the master runs once for the cluster.
-        """
+        """Check that a hook's saved progress comes from the newest master, and does not go back."""
         if isinstance(reply, Fenced):
             self.coverage.note("S17")
         if isinstance(reply, Done):
@@ -83,9 +71,8 @@ class HookCheck:
     def require_job_done(self, store: SimStore, job: Job, *, store_lost: bool) -> None:
         """Check that the functions due before or after a rise of the acting version have succeeded.
 
-        `job` says which of these functions (hooks) are meant. Nothing is checked if `store_lost`
-        says that the store has lost writes, because the record of their success may be among those
-        writes.
+        `job` says which of the hooks are meant. Nothing is checked if `store_lost` says that the
+        store has lost writes, because the record of their success may be among those writes.
         """
         self._note_announced(store)
         if not store_lost:

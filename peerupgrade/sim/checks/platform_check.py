@@ -33,7 +33,7 @@ _ROUNDING_S = 0.1  # a master estimates the clock of the store
 
 @dataclass(slots=True)
 class PlatformCheck:
-    """Checks the safety rules for simulated nodes that run in short-lived containers.
+    """Checks the safety rules for simulated ephemeral nodes.
 
     The cluster closes to an old release only after that release has been gone for the configured
     time. A gate that has opened stays open, unless the acting version is lowered. A node that is

@@ -164,10 +164,9 @@ class Registrations:
         """True for a node that the store has forgotten, and that cannot have noticed this yet.
 
         Such a node is exempt from checks, and stops serving as soon as it notices. A node with a
-        lease (a membership that expires unless it is renewed) normally gets no exemption, because a
-        store that has lost writes waits until all leases have ended. There are two exceptions, for
-        which the store does not wait: a node in a container, and a node whose membership was taken
-        over by a copy of its machine.
+        lease normally gets no exemption, because a store that has lost writes waits until all
+        leases have ended. There are two exceptions, for which the store does not wait: a node in a
+        container, and a node whose membership was taken over by a copy of its machine.
         """
         registered = (node.id, node.start[1])
         if world.config.lease_s and not world.config.bake_s and registered not in self.replaced:

@@ -32,9 +32,6 @@ from peerupgrade.sim.redis_servers import SimStore
 class RolloutCheck:
     """Checks the invariants of node upgrades, whether a rollout or a script runs them.
 
-    A turn is the upgrade of one node in a rollout, and a slot is the permission to take a node
-    down.
-
     Attributes:
         down: The members that were taken down with a slot, and do not serve again yet.
         ran: For each machine, the steps that have run since it last lost its disk, each as (id of
@@ -104,7 +101,7 @@ class RolloutCheck:
                 pass
 
     def _check_slot_of_script(self, world: Kernel, served: observed.StoreServed) -> None:
-        """Check how a script gets and returns its permission to take a node down (a slot, S37).
+        """Check how a script gets and returns its slot (S37).
 
         The script must not get a slot while too many nodes are down, nor return the slot before the
         node's program is healthy. Only a newly granted slot is checked, because a script that
@@ -156,8 +153,8 @@ class RolloutCheck:
     def _is_taken_down(self, world: Kernel, machine: Machine) -> bool:
         """True if a node is stopping for its upgrade, and counts against the limit of nodes down.
 
-        The node does not count if the store has lost the permission to take it down (its slot),
-        because the store may then permit that for another node.
+        The node does not count if the store has lost its slot, because the store may then permit
+        that for another node.
         """
         if machine.node is None:
             return False
@@ -200,7 +197,7 @@ class RolloutCheck:
         had.setdefault(machine.name, (token, progress.before))
 
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
-        """Check that a finished rollout (a node-by-node upgrade or task) has missed no node.
+        """Check that a finished rollout has missed no node.
 
         Nodes that were skipped are exempt. After a task, such as a restart, each node must have run
         it. After a downgrade or a rollback, each must have the older version. Ordinary upgrades are
@@ -268,7 +265,7 @@ def _is_member(world: Kernel, machine: Machine) -> bool:
 
 
 def _forgets_slots(world: Kernel) -> bool:
-    """True if the store's loss of writes may include permissions to take nodes down (slots).
+    """True if the store's loss of writes may include slots.
 
     Every slot is copied to the store's replica. So slots are lost only if there is no replica, or
     if the store was wiped.

@@ -93,7 +93,6 @@ def reconnect(fault: Injection, machine: Machine) -> None:
 def part(fault: Injection) -> bool:
     """Keep two halves of the cluster from exchanging gossip packets; both still reach the store.
 
-    Gossip is what nodes send to each other directly, to find out which of them are reachable.
     Return False if the nodes do not gossip.
     """
     network, places = fault.world.network, sorted(fault.world.machines)

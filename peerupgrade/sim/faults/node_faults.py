@@ -164,8 +164,7 @@ def end_program(fault: Injection) -> bool:
 def fail_once_everywhere(fault: Injection, counter: str) -> bool:
     """Make the next hook or the next upgrade step fail on each machine.
 
-    `counter` says which: "hook_fails" or "step_fails". A hook is a function, such as a migration,
-    that the master runs once for the cluster. Return False if there are no machines.
+    `counter` says which: "hook_fails" or "step_fails". Return False if there are no machines.
     """
     for machine in fault.world.machines.values():
         setattr(machine, counter, 1)

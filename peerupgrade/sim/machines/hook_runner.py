@@ -36,7 +36,7 @@ _UNIT_S = (0.0, 0.3)
 
 
 def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
-    """Return the versions for which a simulated release has run-once functions (hooks).
+    """Return the versions for which a simulated release has hooks.
 
     The key `before` is for hooks that run before the acting version rises, and `migration` for
     those that run afterwards. No version is newer than the release itself.
@@ -63,7 +63,7 @@ class HookRunner:
     rng: Random
 
     def begin(self, machine: Machine, effect: RunHooks) -> None:
-        """Run the migrations or other run-once functions (hooks) that a master asks for.
+        """Run the hooks that a master asks for.
 
         They continue from the progress that is saved in the store.
         """

@@ -285,10 +285,7 @@ class Kernel(ABC):
         machine.drift_since_s, machine.drift = self.agenda.now_s, drift
 
     def has_lease_lapsed(self, machine: Machine) -> bool:
-        """True if the node's lease has ended by the machine's own clock.
-
-        A lease is a membership that expires unless the node renews it.
-        """
+        """True if the node's lease has ended by the machine's own clock."""
         if not self.config.lease_s or machine.node is None:
             return False
         return self.clock_s(machine) >= machine.node.membership.lease.deadline_s

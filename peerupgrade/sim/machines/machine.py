@@ -124,8 +124,7 @@ class Machine:
         drift, drift_since_s, clock_was_s: The pace of the clock, since when it has had that pace,
             and what it showed then.
         callback_fails, hook_fails, step_fails: How many more times each of these fails: the
-            program's callback for a new version, a run-once function such as a migration, and an
-            upgrade step.
+            program's callback for a new version, a hook, and an upgrade step.
         refuses_older: Whether the callbacks fail in every switch to an older version.
         switched_to: The version to which the callbacks last switched, or "" after a failure.
         answers_due: How many more answers the node must get from the store before the checks expect
