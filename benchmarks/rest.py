@@ -105,4 +105,4 @@ async def commands(client: Redis) -> Counter[str]:
 def _called_by_scripts() -> frozenset[str]:
     scripts = (resources.files("peerupgrade.adapters.redis") / "lua").iterdir()
     texts = "".join(script.read_text("utf-8") for script in scripts)
-    return frozenset(name.lower() for name in re.findall(r"redis\.call\('(\w+)'", texts))
+    return frozenset(name.lower() for name in re.findall(r"redis\.p?call[(, ]+'(\w+)'", texts))
