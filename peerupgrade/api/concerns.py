@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from peerupgrade.api.member_states import MemberState, shown_state
 from peerupgrade.api.structs.board import Concern, Headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
@@ -14,6 +15,8 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.reasons import rollout_reasons
 
 _RESTART_MS = 30_000  # a node that is restarted is usually back within this time
+# A healthy node is suspected now and then, and that is decided within seconds.
+_UP = (MemberState.SERVING, MemberState.SUSPECTED)
 
 # Commands that the live page can run, by the words of a remedy that names them.
 _ACTIONS = {
@@ -114,12 +117,8 @@ def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headl
 
     The summary names members that are not serving, if there are any.
     """
-    # A suspected member does not count as down: that happens to a healthy node now and then, and
-    # is decided within seconds.
     down = [
-        member
-        for member in members
-        if member.registered is not False and member.state not in ("serving", "suspected")
+        member for member in members if member.registered is not False and member.state not in _UP
     ]
     if not down:
         return Headline(state="well", text="All is well")
@@ -134,7 +133,7 @@ def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headl
 
 
 def _state_text(state: str, names: Sequence[str]) -> str:
-    words = {"failed": "unreachable", "standby": "on standby"}.get(state, state)
+    words = "on standby" if state == MemberState.STANDBY else shown_state(state)
     return f"{join_names(names)} {'is' if len(names) == 1 else 'are'} {words}"
 
 
@@ -144,10 +143,11 @@ def _may_pass(member: Member, now_ms: int | None) -> bool:
     That is so if it has permission to be down (a slot), may just be restarting, or is a dead
     container, which the cluster forgets by itself.
     """
-    if member.has_slot or (member.state, member.policy) == ("failed", "serve"):
+    is_ephemeral = member.policy == "serve"
+    if member.has_slot or (is_ephemeral and member.state == MemberState.FAILED):
         return True
     is_recent = now_ms is not None and now_ms < (member.state_since_ms or 0) + _RESTART_MS
-    return is_recent and member.state != "unhealthy"
+    return is_recent and member.state != MemberState.UNHEALTHY
 
 
 def _short(concern: Concern) -> str:

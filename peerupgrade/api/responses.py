@@ -13,6 +13,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from peerupgrade import ports
+from peerupgrade.api.member_states import MemberState
 from peerupgrade.api.node_view import ClusterReport, Finding
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
@@ -49,7 +50,10 @@ from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outco
 from peerupgrade.core.rollout.timing import running_bake
 
 _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
-_MISSING_STATES = {Verdict.SUSPECTED: "suspected", Verdict.DOWN: "failed"}
+_MISSING_STATES = {
+    Verdict.SUSPECTED: MemberState.SUSPECTED.value,
+    Verdict.DOWN: MemberState.FAILED.value,
+}
 
 
 def freshness(report: ClusterReport) -> dict[str, Any]:
@@ -155,7 +159,7 @@ def cluster_response(
         degraded=tuple(
             status.DegradedMember.of(member)
             for member in (listed if listed is not None else member_list(report, record, gossip))
-            if member.registered and member.state != "serving"
+            if member.registered and member.state != MemberState.SERVING
         ),
         collections=tuple(
             map(_collection_progress, progress.conversion_progress(snapshot, snapshot.now_ms))
@@ -373,10 +377,10 @@ def _with_state(member: members.Member, program: Service | None) -> members.Memb
     member.
     """
     state, since_ms = member.membership, member.changed_at_ms
-    if state == "serving" and member.health is not None and program is Service.UNHEALTHY:
-        state, since_ms = "unhealthy", member.health.since_ms or since_ms
-    elif state == "serving" and member.drained:
-        state = "drained"
+    if state == MemberState.SERVING and member.health is not None and program is Service.UNHEALTHY:
+        state, since_ms = MemberState.UNHEALTHY.value, member.health.since_ms or since_ms
+    elif state == MemberState.SERVING and member.drained:
+        state = MemberState.DRAINED.value
     return replace(member, state=state, state_since_ms=since_ms)
 
 

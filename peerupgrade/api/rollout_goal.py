@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
+from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.reasons import data_reasons, member_reasons
 
 # A switch may be slow without being wrong; its command has a time limit of its own.
@@ -26,6 +27,7 @@ _ONLY_SLOW = (
     member_reasons.contraction_stuck.code,  # it hinders no switch
 )
 _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
+_COMPLETED = (RolloutOutcome.DONE, RolloutOutcome.PREPARED)
 _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
 
 
@@ -94,9 +96,9 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
             return Verdict("another rollout has followed, so the end of this one is not known")
         return Verdict("there has been no rollout")
     failure = _why_missed(goal, ended)
-    if failure or ended.task:
+    if failure or ended.turn_kind.keeps_version:
         return Verdict(failure)
-    migrated = judge_migrations(upgrade) if ended.outcome == "done" else Verdict()
+    migrated = judge_migrations(upgrade) if ended.outcome == RolloutOutcome.DONE else Verdict()
     if upgrade.switch_pending and not (migrated and migrated.failure):
         return _why_unconfirmed(upgrade)
     return migrated
@@ -131,7 +133,7 @@ def _ended(upgrade: Upgrade) -> list[EndedRollout]:
 
 def _why_missed(goal: Goal, ended: EndedRollout) -> str:
     is_wanted_rollback = goal.rolls_back and not ended.cause
-    if ended.outcome not in (("rolled back",) if is_wanted_rollback else ("done", "prepared")):
+    if ended.outcome not in ((RolloutOutcome.ROLLED_BACK,) if is_wanted_rollback else _COMPLETED):
         return f"the rollout was {ended.outcome}"
     return "every node was left out" if ended.all_left_out else ""
 
@@ -154,7 +156,7 @@ def is_doing_it(rollout: Rollout, version: str, left_out: Collection[str]) -> bo
     The rollout must not be aborted or rolling back. It may skip only the nodes in `left_out`, and
     those that have failed.
     """
-    if rollout.version != version or rollout.task or rollout.rollback or rollout.aborted:
+    if rollout.version != version or rollout.kind.keeps_versions or not rollout.phase.goes_forward:
         return False
     skipped = {member.name for member in rollout.members if member.state == "skipped"}
     return skipped <= {*left_out, *rollout.failed}

@@ -17,6 +17,7 @@ from msgspec import Struct, field
 from peerupgrade.api.client import Client
 from peerupgrade.api.rollout_goal import Goal, Verdict, goal_of, judge_migrations
 from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import RefusedError
 from peerupgrade.fleet.clusters import ClusterState, Fleet, FleetCluster, read_cluster
@@ -111,7 +112,7 @@ async def _until_complete(cluster: FleetCluster, goal: Goal, report: Report) -> 
             break
         await asyncio.sleep(_POLL_S)
     ended = watch.upgrade.last_rollout
-    if ended is None or (ended.id, ended.outcome) != (goal.rollout_id, "done"):
+    if ended is None or (ended.id, ended.outcome) != (goal.rollout_id, RolloutOutcome.DONE):
         raise _needs_operator(state, f"its rollout is not done, and it acts at {state.acting}")
     if ended.all_left_out:
         raise _needs_operator(state, "every node was left out")

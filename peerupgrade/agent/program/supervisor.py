@@ -50,6 +50,7 @@ from peerupgrade.core.membership.health import STEADY_S, Supervision
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, DiskError, PeerUpgradeError, ProgramError
 from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
 from peerupgrade.runtime.program.calling import call_step
@@ -300,7 +301,7 @@ class Supervisor:
         old = self._run
         if old is not None and self._goes_on():
             versions, variables = await self._read(), self._variables()
-            if versions == old.versions and not context.task:
+            if versions == old.versions and TurnKind.of(context.task) is TurnKind.INSTALL:
                 self._in_turn = True
                 return f"the program has served with {versions[0]} all the time"
             if await self.succession.replace(

@@ -37,6 +37,7 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from peerupgrade.agent.steps import check_options
+from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, ProgramError
 from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
@@ -131,12 +132,13 @@ class Kubernetes:
         """
         pod = await self._pod(context)
         note = await self._check_template(context, pod)
-        if context.task == "restart":
+        kind = TurnKind.of(context.task)
+        if kind is TurnKind.RESTART:
             _task_mark(pod).touch()
         # A named task needs its pod. The API server spends the budget before it compares the UID,
         # so the eviction of a pod that does not exist only reserves it, for two minutes. By then
         # the pod counts as not ready.
-        keeps_pod = context.task not in ("", "restart")
+        keeps_pod = not kind.restarts_program
         await self._evict(context, _NO_POD if keeps_pod else _metadata(pod).uid)
         return note
 
@@ -225,7 +227,7 @@ class Kubernetes:
 
         If the result is False, the agent runs the step again.
         """
-        if context.step == "drain" and not context.task:
+        if context.step == "drain" and TurnKind.of(context.task) is TurnKind.INSTALL:
             return _keeps_version(await self._pod(context), context.version)
         if context.step not in ("install", "restart"):
             return False

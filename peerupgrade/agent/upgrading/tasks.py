@@ -23,6 +23,7 @@ from peerupgrade.agent.upgrading.reboots import (
     is_going_down,
     reboots,
 )
+from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, TimeLimitError
 from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.calling import call_step
@@ -45,7 +46,7 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
     commands, begun = settings.task_commands, directory / "task"
 
     async def check_and_drain(context: TurnContext) -> str | None:
-        if context.task and context.task != RESTART and context.task not in commands:
+        if TurnKind.of(context.task) is TurnKind.TASK and context.task not in commands:
             raise ConfigError(
                 f"this node has no task {context.task!r}",
                 hint=f"give its command: task_commands.{context.task}",
@@ -53,15 +54,17 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
         return None if drain is None else await call_step(drain, context)
 
     async def run(context: TurnContext) -> str | None:
-        if context.task in ("", RESTART):
-            chosen = replace if context.task else restart
+        kind = TurnKind.of(context.task)
+        if kind.restarts_program:
+            chosen = replace if kind.keeps_version else restart
             return None if chosen is None else await call_step(chosen, context)
         begun.write_text(await current_start())
         return await _run_task(settings, context)
 
     async def is_done(context: TurnContext) -> bool | None:
-        if context.task in ("", RESTART):
-            chosen = is_replaced if context.task else is_restarted
+        kind = TurnKind.of(context.task)
+        if kind.restarts_program:
+            chosen = is_replaced if kind.keeps_version else is_restarted
             return None if chosen is None else await call_step(chosen, context)
         return True if begun.exists() and await has_rebooted(bounded.file_text(begun)) else None
 

@@ -8,6 +8,13 @@ from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.status import Blocker, Health, Hold
 from peerupgrade.api.structs.strategy import StrategyOptions
+from peerupgrade.core.model.rollout_kinds import (
+    RolloutKind,
+    RolloutPhase,
+    TurnKind,
+    derive_kind,
+    derive_phase,
+)
 
 
 class RolloutMember(Response, frozen=True, kw_only=True):
@@ -79,6 +86,16 @@ class Rollout(Response, frozen=True, kw_only=True):
     remaining_s: float | None = None
     members: tuple[RolloutMember, ...] = ()
 
+    @property
+    def kind(self) -> RolloutKind:
+        """What the rollout does on each node."""
+        return derive_kind(self.task, downgrade=self.downgrade, prepare_only=self.prepare_only)
+
+    @property
+    def phase(self) -> RolloutPhase:
+        """Running, rolling back or aborted. Only `rollback` tells whether a rollback is aborted."""
+        return derive_phase(aborted=self.aborted, rollback=self.rollback)
+
 
 class EndedRollout(Response, frozen=True, kw_only=True):
     """A rollout that has ended; a rollout upgrades one node after the other.
@@ -106,6 +123,11 @@ class EndedRollout(Response, frozen=True, kw_only=True):
     ended_at: str | None = None
     ended_at_ms: int | None = None
     duration_s: float | None = None
+
+    @property
+    def turn_kind(self) -> TurnKind:
+        """What each node did. The response does not tell an upgrade from a downgrade."""
+        return TurnKind.of(self.task)
 
 
 class AcceptedRollout(Response, frozen=True, kw_only=True):

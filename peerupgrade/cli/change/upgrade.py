@@ -41,6 +41,7 @@ from peerupgrade.cli.terminal.show import (
 )
 from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
 
@@ -536,10 +537,11 @@ async def _goal_of_repeated(
         raise UnavailableError(upgrade.note, hint="repeat the command")
     running, last = upgrade.rollout, upgrade.last_rollout
     if running is not None:
-        is_same = running.prepare_only == prepare_only and is_doing_it(running, version, left_out)
+        only_prepares = running.kind is RolloutKind.PREPARATION
+        is_same = only_prepares == prepare_only and is_doing_it(running, version, left_out)
         return (Goal(running.id), upgrade) if is_same else None
     # The node has said that nothing is left to do, but that also holds for a newer release.
-    is_done = last is not None and (last.version, last.outcome) == (version, "done")
+    is_done = last is not None and (last.version, last.outcome) == (version, RolloutOutcome.DONE)
     return (Goal(last.id), upgrade) if last is not None and is_done else None
 
 
@@ -612,7 +614,8 @@ def _pairs(upgrade: Upgrade) -> Iterator[tuple[str, str]]:
     for ended in filter(None, (upgrade.last_rollout, upgrade.last_task)):
         skipped = f", without {plain(join_names(ended.skipped))}" if ended.skipped else ""
         cause = f" because {plain(ended.cause)}" if ended.cause else ""
-        how = f"{plain(ended.task or ended.version)} {plain(ended.outcome)}{cause}{skipped}"
+        what = ended.task if ended.turn_kind.keeps_version else ended.version
+        how = f"{plain(what)} {plain(ended.outcome)}{cause}{skipped}"
         yield "last", f"{how} at {moment(ended.ended_at)}, took {span(ended.duration_s)}"
     for warning in upgrade.warnings:
         yield "warning", plain(warning)
@@ -636,5 +639,5 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     if rollout.rollback:
         cause = f", because {once(plain(rollout.cause))}" if rollout.cause else ""
         yield "rollback", f"the previous version is reinstalled on every node{cause}"
-    if rollout.aborted:
+    if rollout.phase is RolloutPhase.ABORTED:
         yield "aborted", "it ends once the nodes that are down are back"

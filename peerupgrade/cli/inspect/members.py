@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from peerupgrade.api.member_states import MemberState
 from peerupgrade.api.structs.members import ExcludedMember, Member, Reachability, Topology
 from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
@@ -89,10 +90,10 @@ def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:
     if isinstance(member, Member) and member.registered is False:
         return "not registered"
     state = plain(member.state)
-    if state == "serving":
+    if state == MemberState.SERVING:
         return state
     since = f" for {age(member.state_since_ms, now_ms)}" if member.state_since_ms else ""
-    if state != "unhealthy":
+    if state != MemberState.UNHEALTHY:
         return f"{state}{since}"
     restarts = member.health.restarts if member.health is not None else 0
     restarted = f", restarts: {restarts}" if restarts else ""

@@ -20,6 +20,7 @@ from rich.table import Table
 from rich.text import Text
 
 from peerupgrade.api.concerns import make_headline, shown_concerns
+from peerupgrade.api.member_states import MemberState
 from peerupgrade.api.structs.members import Member, Members
 from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
@@ -221,7 +222,7 @@ class _Row:
     @property
     def is_quiet(self) -> bool:
         """True for a member that serves and is not being upgraded."""
-        return self.member.state == "serving" and self.progress.style != _BUSY
+        return self.member.state == MemberState.SERVING and self.progress.style != _BUSY
 
 
 def _rows(answers: Answers) -> list[_Row]:
@@ -235,9 +236,9 @@ def _rows(answers: Answers) -> list[_Row]:
     }
 
     def style(member: Member) -> str:
-        if member.name in urgent or (member.state == "unhealthy" and rollout is None):
+        if member.name in urgent or (member.state == MemberState.UNHEALTHY and rollout is None):
             return _BAD
-        return _GOOD if member.state == "serving" else _BUSY
+        return _GOOD if member.state == MemberState.SERVING else _BUSY
 
     return [
         _Row(

@@ -11,6 +11,7 @@ from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
+from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.reasons import rollout_reasons
 from peerupgrade.wording.sentences import counted
@@ -62,7 +63,9 @@ def without_errors(text: str, rollout: Rollout, told: str, where: str) -> str:
 
 def goal_text(rollout: Rollout) -> str:
     """Describe what a rollout does on every node, as "to VERSION" or "task NAME"."""
-    return f"task {plain(rollout.task)}" if rollout.task else f"to {plain(rollout.version)}"
+    if rollout.kind.keeps_versions:
+        return f"task {plain(rollout.task)}"
+    return f"to {plain(rollout.version)}"
 
 
 def short_progress(rollout: Rollout) -> str:
@@ -81,7 +84,8 @@ def waiting_text(upgrade: Upgrade) -> str:
     rollout = upgrade.rollout
     if rollout is None:
         return "waiting until every node has switched" if upgrade.switch_pending else ""
-    what = rollout.task or f"{'rollback of ' if rollout.rollback else ''}{rollout.version}"
+    release = f"rollback of {rollout.version}" if rollout.rollback else rollout.version
+    what = rollout.task if rollout.kind.keeps_versions else release
     is_idle = not any(map(is_busy, rollout.members))
     waits = [blocker.evidence for blocker in upgrade.blockers if is_idle and blocker.code in _TIMED]
     return ", ".join([f"{what}: {short_progress(rollout)}", *waits[:1]])
@@ -94,9 +98,9 @@ def finished_text(upgrade: Upgrade, rollout_id: str) -> str:
         for candidate in (upgrade.last_rollout, upgrade.last_task)
         if candidate and candidate.id == rollout_id
     )
-    what = (
-        ended.task or f"{'rollback of ' if ended.outcome == 'rolled back' else ''}{ended.version}"
-    )
+    is_rollback = ended.outcome == RolloutOutcome.ROLLED_BACK
+    release = f"rollback of {ended.version}" if is_rollback else ended.version
+    what = ended.task if ended.turn_kind.keeps_version else release
     return f"{what}: {progress_bar(1.0)}"
 
 

@@ -51,7 +51,7 @@ def _rollout_sentence(kind: DecisionKind, rollout: Rollout) -> str:
         newest_ms = max(turn.at_ms for turn in rollout.turns)
         turns = [turn for turn in rollout.turns if turn.at_ms == newest_ms]
         names = join_names([turn.node for turn in turns])
-        if rollout.task:
+        if rollout.kind.keeps_versions:
             return f"Running the task {rollout.task!r} on {names}."
         if turns[0].restores:
             return f"Rolling {names} back to the previous release."

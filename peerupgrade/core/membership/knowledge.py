@@ -45,7 +45,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.member import Health, MembershipState
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
-from peerupgrade.core.model.rollout import TurnProgress, TurnStep
+from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
 
 
@@ -182,7 +182,7 @@ class Membership:
         is_told = self.switch.switching is None and not self.switch.failures
         if self.state is not NodeState.AWAY or not self.is_in_upgrade or not is_told:
             return False
-        if progress is None or progress.task not in ("", TurnStep.RESTART):
+        if progress is None or not progress.kind.restarts_program:
             return False
         newest = self.newest_record
         if known is None or newest is None:

@@ -14,6 +14,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout_kinds import (
     RolloutKind,
     RolloutPhase,
+    TurnKind,
     derive_kind,
     derive_phase,
 )
@@ -79,6 +80,11 @@ class TurnProgress(Struct, frozen=True):
     undo_began: Annotated[int | None, levels.ANY] = None
 
     @property
+    def kind(self) -> TurnKind:
+        """What the node does in this turn."""
+        return TurnKind.of(self.task)
+
+    @property
     def is_out_of_service(self) -> bool:
         """True during the steps of a node upgrade in which the member must not serve (R26)."""
         between = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)
@@ -95,7 +101,7 @@ class TurnProgress(Struct, frozen=True):
 
         Release 0.1 did not store `restores`, so the order of the versions is checked, too.
         """
-        return self.restores or (not self.task and self.version < self.before)
+        return self.restores or (not self.kind.keeps_version and self.version < self.before)
 
     @property
     def is_undoing(self) -> bool:
@@ -155,6 +161,11 @@ class Turn(Struct, frozen=True):
     interrupts: int = 0
     restores: Annotated[bool, levels.ANY] = False
     task: Annotated[str, levels.TASKS] = ""
+
+    @property
+    def kind(self) -> TurnKind:
+        """What the node does in this turn."""
+        return TurnKind.of(self.task)
 
 
 class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properties

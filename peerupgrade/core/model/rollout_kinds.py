@@ -61,6 +61,48 @@ class RolloutKind(StrEnum):
                 return True
 
 
+class TurnKind(StrEnum):
+    """What a node does in its turn. Upgrades, downgrades and rollbacks all install a release."""
+
+    INSTALL = "install"
+    RESTART = "restart"
+    TASK = "task"
+
+    @classmethod
+    def of(cls, task: str) -> TurnKind:
+        """Return the kind of a turn from its stored field `task`."""
+        if not task:
+            return cls.INSTALL
+        return cls.RESTART if task == RESTART else cls.TASK
+
+    @property
+    def keeps_version(self) -> bool:
+        """True if the node has the same release after the turn as before."""
+        match self:
+            case TurnKind.RESTART | TurnKind.TASK:
+                return True
+            case TurnKind.INSTALL:
+                return False
+
+    @property
+    def restarts_program(self) -> bool:
+        """True if the restart step replaces the program, instead of running a task's command."""
+        match self:
+            case TurnKind.INSTALL | TurnKind.RESTART:
+                return True
+            case TurnKind.TASK:
+                return False
+
+
+class RolloutOutcome(StrEnum):
+    """How a rollout has ended. The history and the HTTP API have these values."""
+
+    DONE = "done"
+    PREPARED = "prepared"
+    ABORTED = "aborted"
+    ROLLED_BACK = "rolled back"
+
+
 class RolloutPhase(StrEnum):
     """The phase of a rollout, such as running or rolling back. A pause does not change it."""
 

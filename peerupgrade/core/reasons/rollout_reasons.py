@@ -274,7 +274,7 @@ def _or_end(progress: TurnProgress) -> str:
     """Return the advice to abort the rollout; "" if the node is being rolled back already."""
     if progress.is_restoring:
         return ""
-    if progress.task or progress.step is TurnStep.PREPARE:
+    if progress.kind.keeps_version or progress.step is TurnStep.PREPARE:
         return "; or give up: peerupgrade upgrade abort"
     return "; or roll back all nodes: peerupgrade upgrade abort --rollback"
 
@@ -300,7 +300,7 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     the node is reachable.
     """
     name, what = member.id, f"from {progress.before.text} to {progress.version.text}"
-    if progress.task:
+    if progress.kind.keeps_version:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
     end = f"end the step and leave {name} out: peerupgrade upgrade skip {name} --now"
@@ -323,7 +323,7 @@ def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade waits for an operator to install or restart by hand."""
     name, what = member.id, f"it has {progress.before}, and {progress.version} is to be installed"
     do = f"install {progress.version} on {name}, start its program again and send its agent SIGHUP"
-    if progress.task:
+    if progress.kind.keeps_version:
         what = "its program is to be restarted"
         do = f"restart the program of {name}, and then its agent, if it has one"
     evidence = f"{name} is drained and waits for an operator: {what}"

@@ -47,7 +47,7 @@ from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, is_healthy
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.rollout_kinds import RolloutPhase, TurnKind
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.turns import drain_waits, short_note, step_event
@@ -132,9 +132,8 @@ class NodeUpgrade:
         if progress.step is TurnStep.INSTALL:
             waits = not config.installs and not self._is_installed(progress)
         else:
-            waits = (
-                progress.step is TurnStep.RESTART and bool(progress.task) and not config.restarts
-            )
+            runs_task = progress.step is TurnStep.RESTART and progress.kind.keeps_version
+            waits = runs_task and not config.restarts
         return replace(progress, state=TurnState.WAITING if waits else TurnState.RUNNING)
 
     def _is_done(self, progress: TurnProgress) -> bool:
@@ -142,7 +141,7 @@ class NodeUpgrade:
 
         That means that the new version is installed or, for a task, that the node was restarted.
         """
-        if progress.task:
+        if progress.kind.keeps_version:
             return self._started_here != _attempt_key(progress)
         return self._is_installed(progress)
 
@@ -184,7 +183,8 @@ class NodeUpgrade:
         disk, and would run at the next start.
         """
         record = self.membership.persisted_state.record
-        if not self.membership.config.takes_over or progress.task or self.running is not None:
+        takes_over = self.membership.config.takes_over
+        if not takes_over or progress.kind.keeps_version or self.running is not None:
             return False
         return (
             progress.partly_installed
@@ -236,8 +236,8 @@ class NodeUpgrade:
         membership, record = self.membership, self.membership.persisted_state.record
         progress = TurnProgress(
             turn.id,
-            membership.config.installed if turn.task else turn.version,
-            self._version_before(last, task=bool(turn.task)),
+            membership.config.installed if turn.kind.keeps_version else turn.version,
+            self._version_before(last, turn.kind),
             attempt=turn.attempt,
             restores=turn.restores and not turn.abandoned,
             partly_installed=last is not None and last.partly_installed,
@@ -246,7 +246,7 @@ class NodeUpgrade:
         if self._has_passed(turn) and not progress.partly_installed:
             progress = replace(progress, before=turn.version)  # else it would look like a rollback
         has_it = self._is_installed(progress) and not progress.partly_installed  # mutant: R40 same
-        if turn.abandoned or (has_it and not turn.task):
+        if turn.abandoned or (has_it and not turn.kind.keeps_version):
             if drained is not None:
                 progress = replace(progress, step=drained.step, note=drained.note)
             state = TurnState.ENDED if drained is None else TurnState.DRAINED
@@ -262,11 +262,11 @@ class NodeUpgrade:
             return []
         change = f"from {progress.before} to {progress.version}"
         sentence = f"Upgrading this node {change}."
-        if turn.task:
-            sentence = f"Running the task {turn.task!r} on this node."
+        if turn.kind.keeps_version:
+            change, sentence = turn.task, f"Running the task {turn.task!r} on this node."
         elif progress.version < progress.before:
             sentence = f"Rolling this node back {change}."
-        return [Emit(EventName.TURN, turn.task or change, sentence), *self._save(progress)]
+        return [Emit(EventName.TURN, change, sentence), *self._save(progress)]
 
     def _has_passed(self, turn: Turn) -> bool:
         """True if the installed version is already newer than the one that `turn` orders.
@@ -276,7 +276,7 @@ class NodeUpgrade:
         """
         view = self.membership.view
         rollout = view.record.rollout if view is not None and view.record is not None else None
-        if rollout is None or turn.task or turn.restores:
+        if rollout is None or turn.kind.keeps_version or turn.restores:
             return False
         # Turns that release 0.1 has stored do not say that they restore.
         rolls_back = (
@@ -284,18 +284,19 @@ class NodeUpgrade:
         )
         return not rolls_back and self.membership.config.installed > turn.version
 
-    def _version_before(self, last: TurnProgress | None, *, task: bool) -> Version:
+    def _version_before(self, last: TurnProgress | None, kind: TurnKind) -> Version:
         """Return the version to install if the node's next upgrade is rolled back.
 
         `last` is the progress of the node's previous upgrade. The result is normally the installed
         version. If the last installation was not completed, it is the version from before that
-        installation, unless that version is below the acting version. For a `task`, such as a
+        installation, unless that version is below the acting version. For a task, such as a
         restart, it is the version from before the last upgrade, so that the last upgrade can still
         be rolled back.
         """
         installed, record = self.membership.config.installed, self.membership.persisted_state.record
         is_upgraded = last is not None and not last.is_restoring and not last.partly_installed
-        if task and last is not None and is_upgraded and last.version.is_same_build(installed):
+        is_current = last is not None and last.version.is_same_build(installed)
+        if kind.keeps_version and last is not None and is_upgraded and is_current:
             return last.before
         if last is None or not last.partly_installed or record is None or record.acting is None:
             return installed
@@ -372,8 +373,8 @@ class NodeUpgrade:
 
         Such a restart step waits until the new process is healthy, and then hands it the clients.
         """
-        restarts = progress.step is TurnStep.RESTART and progress.task in ("", TurnStep.RESTART)
-        has_done_so = not progress.task and self._is_installed(progress)
+        restarts = progress.step is TurnStep.RESTART and progress.kind.restarts_program
+        has_done_so = not progress.kind.keeps_version and self._is_installed(progress)
         # mutant: R43 late
         return restarts and self.membership.config.takes_over and not has_done_so
 
@@ -506,7 +507,7 @@ class NodeUpgrade:
             installed = self.membership.config.installed
             note = f"expected {progress.version}, found {installed} installed"
             return self._save(replace(progress, state=TurnState.FAILED, note=note))
-        if progress.step is TurnStep.VERIFY and not progress.task:
+        if progress.step is TurnStep.VERIFY and not progress.kind.keeps_version:
             progress = replace(progress, partly_installed=False)
         return self._next_step(progress, abandoned=progress.is_abandoned(self._turn))
 
@@ -517,7 +518,7 @@ class NodeUpgrade:
         if abandoned and progress.step not in (TurnStep.INSTALL, *_AFTER_INSTALL):
             return self._return_early(progress)
         step = _STEPS[_STEPS.index(progress.step) + 1]
-        if step is TurnStep.INSTALL and progress.task:
+        if step is TurnStep.INSTALL and progress.kind.keeps_version:
             step = TurnStep.RESTART
         return self._save(self._with_initial_state(replace(progress, step=step)))
 

@@ -11,7 +11,7 @@ from msgspec import Struct
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, TurnState, TurnStep
-from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.stages import parse_stages
 from peerupgrade.core.raising.bake import bake_ms
@@ -149,12 +149,13 @@ def _preparation(rollout: Rollout, member: Member) -> TurnProgress | None:
     return progress if progress is not None and progress.attempt >= turn.attempt else begun
 
 
-def outcome(end: EndedRollout) -> str:
-    """Return how a rollout ended: "done", "prepared", "aborted" or "rolled back"."""
+def outcome(end: EndedRollout) -> RolloutOutcome:
+    """Return how a rollout ended."""
     match end.phase:
         case RolloutPhase.ABORTED:
-            return "aborted"
+            return RolloutOutcome.ABORTED
         case RolloutPhase.ROLLING_BACK:
-            return "rolled back"
+            return RolloutOutcome.ROLLED_BACK
         case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
-            return "prepared" if end.kind is RolloutKind.PREPARATION else "done"
+            only_prepared = end.kind is RolloutKind.PREPARATION
+            return RolloutOutcome.PREPARED if only_prepared else RolloutOutcome.DONE

@@ -49,7 +49,7 @@ def installs_version(turn: Turn, member: Member | None) -> Version | None:
     The member keeps its version in a task, such as a restart, and if the upgrade was given up
     without a rollback. If it was given up with a rollback, the result is the version to restore.
     """
-    if turn.task:
+    if turn.kind.keeps_version:
         return None
     if not turn.abandoned:
         return turn.version
