@@ -5,18 +5,24 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from peerupgrade.api.member_states import MemberState, shown_state
 from peerupgrade.api.structs.board import Concern, Headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
-from peerupgrade.api.structs.upgrade import Rollout
+from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
 from peerupgrade.core.explain.notifications import VARIANTS_MAX, others_text, without_name
 from peerupgrade.core.model.names import join_names
-from peerupgrade.core.reasons import rollout_reasons
+from peerupgrade.core.model.rollout_kinds import RolloutOutcome, RolloutPhase
+from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
 
 _RESTART_MS = 30_000  # a node that is restarted is usually back within this time
 # A healthy node is suspected now and then, and that is decided within seconds.
 _UP = (MemberState.SERVING, MemberState.SUSPECTED)
+_GIVEN_UP = (RolloutOutcome.ABORTED, RolloutOutcome.ROLLED_BACK)
+# An abort leaves mixed releases behind or, if every node had the new release, a hold.
+_LEFT_BEHIND = (member_reasons.older_version.code, cluster_reasons.hold.code)
 
 # Commands that the live page can run, by the words of a remedy that names them.
 _ACTIONS = {
@@ -110,6 +116,57 @@ def make_headline(
     if phrases:
         return Headline(state="busy", text=f"In progress: {'; '.join(phrases)}")
     return _headline_of_members(members, now_ms)
+
+
+def shown_headline(
+    blockers: Sequence[Blocker] | None,
+    upgrade: Upgrade,
+    members: Iterable[Member] = (),
+    *,
+    brief: bool = False,
+) -> Headline:
+    """Return the headline for a screen. `ui/app.js` does the same for the live page.
+
+    With `brief`, it leaves out the evidence, for screens that list the blockers below it.
+    """
+    renamed = blockers and [replace(blocker, code=shown_code(blocker.code)) for blocker in blockers]
+    rollout = upgrade.rollout
+    headline = make_headline(renamed, rollout, members, upgrade.now_ms)
+    is_busy = headline.state == "busy"
+    if is_busy and rollout is not None and rollout.phase is RolloutPhase.ABORTED:
+        return replace(headline, text="Stopping: the rollout was aborted")
+    if is_busy and (ended := stopped_by(upgrade)) is not None:
+        text = f"Stopped: the rollout to {ended.version} was {ended.outcome}"
+        return replace(headline, text=text)
+    concerns = shown_concerns(blockers or ())
+    return replace(headline, text=_brief(concerns, rollout)) if brief and concerns else headline
+
+
+def shown_code(code: str) -> str:
+    """Return the name of a blocker on screens, which have one word for a dead node."""
+    return shown_state(MemberState.FAILED) if code == member_reasons.unresponsive.code else code
+
+
+def stopped_by(upgrade: Upgrade) -> EndedRollout | None:
+    """Return the aborted or rolled back rollout that has left the upgrade unfinished, if any."""
+    last = upgrade.last_rollout
+    if upgrade.rollout is not None or last is None or last.outcome not in _GIVEN_UP:
+        return None
+    for code in _LEFT_BEHIND:
+        if began_ms := [found.since_ms or 0 for found in upgrade.blockers if found.code == code]:
+            # What began after the end of that rollout belongs to another upgrade.
+            return last if min(began_ms) <= (last.ended_at_ms or 0) else None
+    return None
+
+
+def _brief(concerns: Sequence[Concern], rollout: Rollout | None) -> str:
+    urgent = [concern for concern in concerns if concern.urgent]
+    names = list(dict.fromkeys(name for concern in urgent or concerns for name in concern.subjects))
+    if urgent:
+        return f"Action needed for {join_names(names)}" if names else "Action needed"
+    if rollout is not None and rollout.done is not None:
+        return make_headline((), rollout).text
+    return f"In progress: waiting for {join_names(names)}" if names else "In progress"
 
 
 def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headline:

@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from html import escape
 
-from peerupgrade.api.concerns import make_headline
+from peerupgrade.api.concerns import shown_headline
+from peerupgrade.api.member_states import shown_state
 from peerupgrade.api.structs.members import Members
 from peerupgrade.api.structs.status import Cluster, Why
+from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.guide.html import make_document
 
 
-def plain_page(cluster: Cluster, members: Members, why: Why) -> str:
+def plain_page(cluster: Cluster, members: Members, why: Why, upgrade: Upgrade) -> str:
     """Render the status of the cluster as an HTML page for browsers without JavaScript.
 
     `why` lists the reasons why an upgrade has not finished.
     """
-    headline = make_headline(why.blockers, None, members.members, members.now_ms)
+    headline = shown_headline(why.blockers, upgrade, members.members)
     facts = (
         ("acting version", cluster.acting or "none yet"),
         ("rising to", cluster.raising_to or "-"),
@@ -31,7 +33,7 @@ def plain_page(cluster: Cluster, members: Members, why: Why) -> str:
             member.zone,
             member.installed,
             member.operating or "-",
-            member.state.replace("_", " "),
+            shown_state(member.state).replace("_", " "),
         )
         for member in members.members
     )

@@ -7,6 +7,7 @@ from math import ceil
 
 from peerupgrade.api.raise_picture import draw_text, round_interval
 from peerupgrade.api.structs.upgrade import Timeline, TimelinePart
+from peerupgrade.core.model.step_names import shown_step
 
 _MARGIN, _RIGHT, _BOTTOM, _LEGEND_TOP, _LINE = 12, 40, 34, 70, 22
 _ROWS_HEIGHT_MAX, _ROW_MIN, _ROW_MAX, _NAMED_MIN = 1400, 3, 24, 11
@@ -17,7 +18,6 @@ COLOURS = {
     "install": "#1f6feb",
     "restart": "#7a5bbd",
     "verify": "#0f8a8a",
-    "return": "#2f9e5b",
     "undrain": "#9bd3a8",
     "failed": "#c62828",
     "": "#9aa5b1",
@@ -94,7 +94,7 @@ def part_kind(part: TimelinePart) -> str:
     step, _, state = part.what.partition(" ")
     if state in ("failed", "unknown"):
         return "failed"
-    step = "drain" if step == "leave" else step
+    step = shown_step(step)
     return step if step in COLOURS else ""
 
 

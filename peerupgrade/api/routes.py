@@ -137,6 +137,7 @@ class Handlers:
             responses.cluster_response(report, node, gossip),
             responses.members_response(report, node, gossip),
             responses.why_response(report),
+            responses.upgrade_response(report, gossip),
         )
 
     @_streams(Contract.board)

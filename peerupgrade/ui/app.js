@@ -269,7 +269,7 @@ async function ask(path, form, names) {
 async function report(title) {
   const { entries } = await call("v1/history?count=20");
   const entry = entries.find((one) => !one.routine);
-  tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${entry.by}, revision ${entry.revision}.` : ""}`);
+  tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${shownAuthor(entry.by)}, revision ${entry.revision}.` : ""}`);
 }
 
 function tell(text) {
@@ -303,6 +303,55 @@ function askForToken(problem, goOn) {
 
 /** Say who paused something and why; some reasons name the node already. */
 const reasonOf = ({ by, reason }) => (reason.startsWith(`${by}: `) ? reason : `${by}: ${reason}`);
+
+// Screens have other words than JSON for a few things, as on the command line.
+const shownStep = (step) => ({ leave: "drain", return: "verify" })[step] ?? step;
+const shownState = (member) => (member.state === "failed" ? "unreachable" : words(member.state));
+const shownCode = (code) => (code === "unresponsive" ? "unreachable" : words(code));
+const shownAuthor = (by) => (/^rollout \d+\.\d+$/.test(by) ? "the rollout" : by); // its id looks like a version
+const withShownSteps = (inputs) => inputs.replace(/; took: .*/, (took) => took
+  .replace(/\b(leave|return)(?=( failed| unknown)? [\d.]+ s)/g, shownStep)
+  .replace(/ (drain|verify) (\d+\.\d) s, \1 (\d+\.\d) s/g, (_, step, a, b) => ` ${step} ${(Number(a) + Number(b)).toFixed(1)} s`));
+
+const ON_UNHEALTHY = {
+  pause: "pause if an upgraded node becomes unhealthy",
+  node: "roll back a node that becomes unhealthy",
+  all: "roll back all nodes if an upgraded one becomes unhealthy",
+};
+const OPTION_TEXTS = {
+  budget: (value) => `at most ${typeof value === "number" ? nodes(value) : `${value} of the nodes`} down`,
+  canary: (count) => `pause after ${nodes(count)}`,
+  one_zone: () => "one zone at a time",
+  windows: (windows) => `only ${windows.join(" or ")}`,
+  failures: (count) => `${nodes(count)} may fail`,
+  on_unhealthy: (reaction) => ON_UNHEALTHY[reaction],
+  preparing: (count) => `prepare ${nodes(count)} at a time`,
+  order_by: (label) => `by the label ${label}`,
+};
+
+function optionText([name, value]) {
+  if (name.endsWith("_s")) return `${words(name.slice(0, -2))} ${value < 60 ? `${value} s` : span(value)}`;
+  return OPTION_TEXTS[name]?.(value) ?? `${words(name)} ${value}`;
+}
+
+/** The rollout that has left the upgrade unfinished, if any; see `stopped_by` in api/concerns.py. */
+function stoppedBy() {
+  const { rollout, last_rollout: last, blockers } = state.upgrade;
+  if (rollout || !["aborted", "rolled back"].includes(last?.outcome)) return null;
+  const byCode = groupBy(blockers, (one) => one.code);
+  const leftBehind = byCode.get("older_version") ?? byCode.get("hold") ?? [];
+  return leftBehind.some((one) => one.since_ms <= last.ended_at_ms) ? last : null;
+}
+
+/** The node's headline in the words of screens; see `shown_headline` in api/concerns.py. */
+function shownHeadline() {
+  if (state.lost) return { state: "unknown", text: "The state of the cluster is not known" };
+  const { headline, concerns: [first] } = state;
+  const ended = stoppedBy();
+  if (headline.state === "busy" && state.upgrade.rollout?.aborted) return { ...headline, text: "Stopping: the rollout was aborted" };
+  if (headline.state === "busy" && ended) return { ...headline, text: `Stopped: the rollout to ${ended.version} was ${ended.outcome}` };
+  return first?.subjects.length > 1 ? { ...headline, text: headline.text.replace(words(first.code), shownCode(first.code)) } : headline;
+}
 
 const isDown = (member) => member.state !== "serving";
 
@@ -348,11 +397,11 @@ const timeLeft = (seconds) => (seconds > 0 ? `about ${span(Math.max(1, seconds))
 function work() {
   const { cluster, upgrade: { rollout } } = state;
   if (rollout) {
-    const note = rollout.pause ? `paused for ${since(rollout.pause.at_ms)}` : timeLeft(rollout.remaining_s) || "time left not known yet";
+    const note = rollout.aborted ? "aborted" : rollout.pause ? `paused for ${since(rollout.pause.at_ms)}` : timeLeft(rollout.remaining_s) || "time left not known yet";
     return [rolloutTitle(rollout), rollout.done / (rollout.total || 1), note];
   }
   const installed = Object.entries(cluster.members_by_installed);
-  if (installed.length > 1) return [`Upgrade to ${installed[0][0]}`, installed[0][1] / cluster.member_count, ""];
+  if (installed.length > 1) return [`Upgrade to ${installed[0][0]}`, installed[0][1] / cluster.member_count, stoppedBy() ? "stopped" : ""];
   const { bake } = cluster;
   if (bake?.ends_at_ms > clockMs()) {
     const leftMs = bake.ends_at_ms - clockMs();
@@ -382,7 +431,7 @@ function tile(member, turn, size) {
   const isUrgent = state.urgent.has(member.name) || (member.state === "unhealthy" && !state.upgrade.rollout);
   const hasTurn = turn?.state === "in_progress";
   const isOut = hasTurn || isDown(member);
-  const doing = hasTurn && turn.step ? `step: ${turn.step}` : words(member.state);
+  const doing = hasTurn && turn.step ? `step: ${shownStep(turn.step)}` : shownState(member);
   const mark = isUrgent ? "!" : isOut ? "\u2026" : "";
   const content = {
     named: () => [h("span", {}, member.name), h("b", {}, member.installed), h("small", {}, `${isUrgent ? "! " : ""}${doing}`)],
@@ -411,7 +460,7 @@ function tiles(members) {
 }
 
 function summary(members) {
-  const groups = groupBy(members, (one) => `${one.installed} ${words(one.state)}`);
+  const groups = groupBy(members, (one) => `${one.installed} ${shownState(one)}`);
   return `${nodes(members.length)}: ${[...groups].map(([text, inside]) => `${inside.length} with ${text}`).join(", ")}`;
 }
 
@@ -436,16 +485,16 @@ function concerns(codes) {
   const subjects = ({ subjects: names }) => (names.length > 3 ? `: ${nodes(names.length)}` : names.length ? `: ${names.join(", ")}` : "");
   return part("waiting", h("h2", {}, "It also waits for"), h("ul", { class: "concerns" }, found.map((one) =>
     h("li", { class: one.urgent ? "urgent" : null, "data-key": one.code },
-      h("strong", {}, words(one.code), subjects(one), one.since_ms ? `, for ${since(one.since_ms)}` : ""),
+      h("strong", {}, shownCode(one.code), subjects(one), one.since_ms ? `, for ${since(one.since_ms)}` : ""),
       h("p", {}, one.evidence), remedyOf(one)))));
 }
 
 function memberTable(members) {
   const wanted = state.filter.toLowerCase();
-  const found = members.filter((one) => `${one.name} ${one.zone} ${one.installed} ${one.state}`.toLowerCase().includes(wanted));
+  const found = members.filter((one) => `${one.name} ${one.zone} ${one.installed} ${shownState(one)}`.toLowerCase().includes(wanted));
   const rank = (one) => (state.urgent.has(one.name) ? 0 : isDown(one) ? 1 : 2);
   const worstFirst = found.sort((a, b) => rank(a) - rank(b));
-  const rows = worstFirst.slice(0, NODES_MAX).map((one) => [one.name, one.zone || "-", one.installed, one.operating, words(one.state) + (one.state_since_ms && isDown(one) ? ` for ${since(one.state_since_ms)}` : ""), one.health?.note || one.callback_failure || ""]);
+  const rows = worstFirst.slice(0, NODES_MAX).map((one) => [one.name, one.zone || "-", one.installed, one.operating, shownState(one) + (one.state_since_ms && isDown(one) ? ` for ${since(one.state_since_ms)}` : ""), one.health?.note || one.callback_failure || ""]);
   const more = found.length > NODES_MAX ? h("p", { class: "dim" }, `${number(found.length - NODES_MAX)} more: filter to see them`) : null;
   return [table(["Node", "Zone", "Installed", "Operates at", "State", "Note"], rows), more];
 }
@@ -459,7 +508,7 @@ function filterField(label) {
 function rolloutTable(members) {
   const rank = (one) => (state.urgent.has(one.name) ? 0 : one.state === "in_progress" ? 1 : 2);
   const shown = members.length > NODES_MAX ? members.filter((one) => one.state !== "done").sort((a, b) => rank(a) - rank(b)).slice(0, NODES_MAX) : members;
-  const step = (one) => (one.step_state === "ended" ? `${one.step}d` : `${one.step} ${words(one.step_state)}${one.attempt > 1 ? `, attempt ${one.attempt}` : ""}`);
+  const step = (one) => (one.step === "prepare" && one.step_state === "ended" ? "prepared" : `${shownStep(one.step)} ${words(one.step_state)}${one.attempt > 1 ? `, attempt ${one.attempt}` : ""}`);
   return [table(["Node", "State", "Step", "For", "Note"], shown.map((one) => [
     one.name, words(one.state), one.step && ["in_progress", "waiting"].includes(one.state) ? step(one) : "",
     one.state === "in_progress" ? since(one.changed_at_ms) : "", one.note || one.health?.note || ""])),
@@ -498,7 +547,7 @@ const DRAWN = {
         facts([["Started", `${since(rollout.started_at_ms)} ago, by ${rollout.by}`], ["Paused by", rollout.pause?.by], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]])),
       concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(),
       part("order", h("h2", {}, "Nodes, in their order"), rolloutTable(rollout.members)),
-      h("p", { class: "dim" }, `Options: ${chosen.map(([name, value]) => `${words(name)} ${value}`).join(", ")}`), ended,
+      h("p", { class: "dim" }, `Options: ${chosen.map(optionText).join(", ")}`), ended,
     ];
   },
 
@@ -535,11 +584,11 @@ const DRAWN = {
     if (!state.history) return [h("p", {}, "Loading ...")];
     const chosen = view().detail;
     const wanted = state.filter.toLowerCase();
-    const matches = (one) => (wanted ? `${one.kind} ${one.by} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
+    const matches = (one) => (wanted ? `${one.kind} ${shownAuthor(one.by)} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
     const found = state.history.filter((one) => (chosen ? one.id === chosen : matches(one)));
     const hidesSome = !chosen && !wanted && found.length < state.history.length;
-    const why = ({ id, inputs }) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
-    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), one.by, one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one)]);
+    const why = (id, inputs) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
+    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), shownAuthor(one.by), one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one.id, withShownSteps(one.inputs))]);
     return [
       chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : filterField("Find entries"),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),
@@ -611,7 +660,7 @@ function draw() {
     const problem = state.lost || state.note;
     patch(byId("connection"), h("p", { id: "connection", role: "status", class: problem ? "lost" : "" }, problem || `Live from ${state.answeredBy}`));
     if (!state.cluster) return;
-    const headline = state.lost ? { state: "unknown", text: "The state of the cluster is not known" } : state.headline;
+    const headline = shownHeadline();
     byId("name").textContent = state.name;
     document.title = `${headline.state === "urgent" ? "! " : ""}${state.name} - peerupgrade`;
     const shown = h("div", { "data-key": name }, DRAWN[name]());

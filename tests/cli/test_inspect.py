@@ -218,7 +218,7 @@ def test_why_says_first_whether_an_operator_is_needed(run, node):
     code, out, err = run("why")
     assert (code, err) == (ExitCode.NOT_SETTLED, "")
     assert out.splitlines() == [
-        "state  In progress: n2 has 1.0 installed, the newest is 2.0",
+        "state  In progress: waiting for n2",
         "",
         "older_version n2, for 2h",
         "    n2 has 1.0 installed, the newest is 2.0",

@@ -156,8 +156,8 @@ def test_blockers_of_a_plan_are_exit_5(run, node):
     assert any(name == "hold" and "month-end closing" in value for name, value in pairs(out))
     assert table(out, "BATCH")[0][:5] == ["1", "n2", "1.0", "-", "away"]
     assert "unreachable" in " ".join(out.split())
-    heads = [line for line in out.splitlines() if re.match("hold|away|unresponsive", line)]
-    assert [head.split(",")[0].split()[0] for head in heads[1:]] == ["unresponsive", "away", "hold"]
+    heads = [line for line in out.splitlines() if re.match("hold|away|unreachable", line)]
+    assert [head.split(",")[0].split()[0] for head in heads[1:]] == ["unreachable", "away", "hold"]
     assert "-> peerupgrade release" in out
     assert "-> start n1 again, or exclude it if it is gone for good" in out
 

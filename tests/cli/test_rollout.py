@@ -26,6 +26,7 @@ from peerupgrade.core.model.rollout import (
 from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY, OnUnhealthy, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
+from peerupgrade.core.reasons.member_reasons import unreachable
 from peerupgrade.core.rollout.commands import (
     AbortRollout,
     ChangeRollout,
@@ -36,7 +37,7 @@ from peerupgrade.core.rollout.commands import (
     StartRollout,
 )
 from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
-from tests.api.fake_node import AT_2, MEMBERS, NOW_MS, RECORD
+from tests.api.fake_node import AT_2, MEMBERS, NOW_MS, OLDER, RECORD
 from tests.core.builders import are_down
 from tests.support.values import replace
 
@@ -247,10 +248,10 @@ def test_a_dead_node_is_shown_and_comes_before_what_needs_nobody(node, run):
     node.the_report = replace(node.the_report, blockers=blockers)
     out = run("upgrade", "status")[1]
     assert re.search(r"^n2 .* unreachable +waiting", out, re.MULTILINE)
-    assert "waiting: see below" in out
+    assert "nodes done, waiting\n" in out
     assert out.index("\nmember_down n2") < out.index("\nrollout, for")
     state, _, first = run("why")[1].partition("\n\n")
-    assert state.startswith("state  Action needed: n2 has 1.0 and is unreachable")
+    assert state == "state  Action needed for n2"
     assert first.startswith("member_down n2")
 
 
@@ -275,6 +276,41 @@ def test_a_long_reason_is_told_below_the_table_only(node, run):
     _, table, below = run("upgrade", "status")[1].split("\n\n", 2)
     assert re.search(r"^n2 .* install failed +see below$", table, re.MULTILINE)
     assert why in " ".join(below.split())
+
+
+def test_a_failed_rollout_tells_its_error_once_and_points_to_it_once(node, run):
+    why = "install_command './install --quiet' needs ./install, which is missing"
+    paused = replace(ROLLOUT, pause=Hold("n2", f"n2: install failed: {why}", NOW_MS))
+    knows(node, paused, replace(FAILED, note=why))
+    out = " ".join(run("upgrade", "status")[1].split())
+    assert (out.count(why), out.count("see below")) == (1, 1)
+
+
+@pytest.mark.parametrize("command", ["status", "why", "upgrade status"])
+@pytest.mark.parametrize(
+    ("ended_at_ms", "state"),
+    [(NOW_MS, "Stopped: the rollout to 2.0 was aborted"), (2, "In progress")],
+)
+def test_an_abort_stops_its_own_upgrade_but_no_later_one(node, run, command, ended_at_ms, state):
+    ended = EndedRollout("4.12", V("2.0"), 1, ended_at_ms, aborted=True)
+    node.knows(record=replace(RECORD, rollout_end=ended))
+    node.the_report = replace(node.the_report, blockers=(OLDER,))
+    out = run(*command.split())[1]
+    assert state in out
+    assert ("in progress" in out.lower()) == (state == "In progress")
+
+
+def test_an_aborted_rollout_is_stopping_until_its_nodes_are_back(node, run):
+    knows(node, replace(ROLLOUT, aborted=True), replace(FAILED, state=TurnState.RUNNING))
+    assert run("why")[1].startswith("state  Stopping: the rollout was aborted\n")
+
+
+@pytest.mark.parametrize("command", ["status", "why", "members"])
+def test_screens_have_one_word_for_a_dead_node_and_json_keeps_its_own(node, run, command):
+    blockers = (unreachable("n2", NOW_MS - 60_000),)
+    node.the_report = replace(node.the_report, blockers=blockers, liveness=are_down(("n2",)))
+    assert set(re.findall("unreachable|unresponsive|failed", run(command)[1])) == {"unreachable"}
+    assert re.search('"(failed|unresponsive)"', run(command, "--json")[1])
 
 
 def test_without_a_rollout_the_last_one_is_shown(node, run):

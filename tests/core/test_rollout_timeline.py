@@ -1,6 +1,11 @@
 """What the history of a cluster says about its latest rollout."""
 
-from peerupgrade.core.explain.rollout_timeline import Part, StepTimes, latest_rollout
+from peerupgrade.core.explain.rollout_timeline import (
+    Part,
+    StepTimes,
+    latest_rollout,
+    with_shown_steps,
+)
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
@@ -71,3 +76,9 @@ def test_a_running_rollout_reaches_until_now():
 
 def test_there_may_have_been_no_rollout():
     assert latest_rollout(entries((1, "created", "")), None) is None
+
+
+def test_the_history_shows_internal_steps_as_part_of_those_before_them():
+    stored = "a: return 1.0 s; took: leave drain 1.0 s, leave 0.2 s; b return failed 3.0 s"
+    shown = "a: return 1.0 s; took: leave drain 1.2 s; b verify failed 3.0 s"
+    assert with_shown_steps(stored) == shown

@@ -4,7 +4,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.api.fake_node import serving
+from peerupgrade.core.model.rollout import EndedRollout, TurnStep
+from tests.api.fake_node import OLDER, serving
+from tests.core.builders import are_down
 from tests.support.values import replace
 from tests.ui.recording import Replay, halfway, record_rollout
 
@@ -108,6 +110,47 @@ def test_the_headline_is_not_repeated(open_page, reports):
             page.wait_for_selector(show(node, loop, report, code))
             assert blocker.evidence in page.inner_text("#headline")
             assert page.inner_text("main").count(blocker.evidence) == 1
+        page.context.close()
+
+
+def test_it_shows_no_internal_names(open_page, reports):
+    report = halfway(reports)
+    members, rollout = dict(report.snapshot.members), report.snapshot.record.rollout
+    busy = members[rollout.turns[0].node]
+    returning = replace(busy.turn_progress, step=TurnStep.RETURN)
+    members[busy.id] = replace(busy, turn_progress=returning)
+    snapshot = replace(report.snapshot, members=members)
+    took = "n1: undrain ended; took: n1 drain 1.0 s, leave 0.2 s, return 3.0 s"
+    entry = {"id": "1", "kind": "turn ended", "by": f"rollout {rollout.id}", "inputs": took}
+    with serving(Replay(replace(report, snapshot=snapshot, liveness=are_down({busy.id})))) as (
+        url,
+        _,
+    ):
+        page = open_page(f"{url}/ui")
+        page.route("**/v1/history*", lambda route: route.fulfill(json={"entries": [entry]}))
+        assert "step: verify" in page.inner_text(".cells")
+        assert "unreachable" in page.inner_text(".details")
+        page.click("nav >> text=Rollout")
+        assert "verify running" in page.inner_text(".order")
+        assert "Options: at most 1 node down, soak 10 s, pause if" in page.inner_text("main")
+        page.click("nav >> text=History")
+        assert page.inner_text("td[data-head=By]") == "the rollout"
+        assert page.inner_text("td[data-head=Why]").endswith("n1 drain 1.2 s, verify 3.0 s")
+        page.context.close()
+
+
+def test_an_abort_stops_its_own_upgrade_but_no_later_one(open_page, reports):
+    report = halfway(reports)
+    node, record = Replay(report), report.snapshot.record
+    with serving(node) as (url, loop):
+        page = open_page(f"{url}/ui")
+        for after_ms, state in ((1, "Stopped"), (-1, "In progress")):
+            aborted = replace(record.rollout, aborted=True)
+            ended = EndedRollout.of(aborted, OLDER.since_ms + after_ms, all_left_out=False)
+            over = replace(report.snapshot, record=replace(record, rollout=None, rollout_end=ended))
+            left = replace(report, snapshot=over, blockers=(OLDER,))
+            page.wait_for_selector(show(node, loop, left, state))
+            assert page.inner_text("#headline").startswith(state)
         page.context.close()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
@@ -514,6 +515,7 @@ async def _wait_for(
         print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
     await _show(target, client, upgrade)
     if verdict.failure and not target.as_json:
+        sys.stdout.flush()  # or a log of both streams has the verdict in the middle of the screen
         print_message(verdict.failure)
     return ExitCode.NOT_SETTLED if verdict.failure else ExitCode.OK
 
@@ -633,7 +635,7 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     if rollout.strategy is not None:
         yield "strategy", strategy_text(strategy_of(rollout.strategy), len(rollout.failed))
     told = " ".join(plain(blocker.evidence) for blocker in upgrade.blockers)
-    once = partial(rollout_progress.without_errors, rollout=rollout, told=told, where="below")
+    once = partial(rollout_progress.without_errors, rollout=rollout, told=told)
     if rollout.pause is not None:
         yield "paused", once(hold_text(rollout.pause, now_ms))
     if rollout.rollback:

@@ -19,7 +19,12 @@ from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
-from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
+from peerupgrade.cli.terminal.descriptions import (
+    author_text,
+    hold_text,
+    print_blockers,
+    strategy_text,
+)
 from peerupgrade.cli.terminal.show import (
     print_hidden,
     print_item,
@@ -227,7 +232,7 @@ def _notes(node: PlannedNode) -> Iterator[str]:
     if node.reachable is False:
         yield "unreachable"
     if node.slot_by:
-        yield f"{node.slot_by} may take it down"
+        yield f"{author_text(node.slot_by)} may take it down"
     if node.master:
         yield "master, resigns first" if node.resigns else "master"
 

@@ -19,15 +19,11 @@ _LETTERS = {
     "install": ("i", "blue"),
     "restart": ("r", "magenta"),
     "verify": ("v", "cyan"),
-    "return": ("j", "green"),
     "undrain": ("u", "green"),
     "failed": ("!", "bold red"),
     "": ("=", ""),
 }
-_LEGEND = (
-    "d drain, i install, r restart, v verify, j join again, u undrain, ! failed, = in progress,"
-    " . paused"
-)
+_LEGEND = "d drain, i install, r restart, v verify, u undrain, ! failed, = in progress, . paused"
 
 
 @command("upgrade timeline", responds="upgrade_timeline")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from peerupgrade.api.member_states import MemberState
+from peerupgrade.api.member_states import MemberState, shown_state
 from peerupgrade.api.structs.members import ExcludedMember, Member, Reachability, Topology
 from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.terminal.descriptions import author_text
 from peerupgrade.cli.terminal.show import print_item, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, plain, span
-from peerupgrade.core.model.member import rollout_of
 
 _GOSSIP_HEADINGS = ("GOSSIP", "LAST SEEN", "RTT MS", "GOSSIP ADDRESS")
 _LAPSED_MAX = 3  # a platform may kill hundreds of containers in an hour
@@ -21,8 +21,8 @@ _LAPSED_MAX = 3  # a platform may kill hundreds of containers in an hour
 async def members(*, target: Target = DEFAULT) -> None:
     """List the members and their state.
 
-    STATE is the worst known state of a member, and how long it has lasted: suspected
-    or failed (unreachable), standby, away, unhealthy or drained; otherwise serving.
+    STATE is the worst known state of a member, and how long it has lasted: suspected,
+    unreachable ("failed" in JSON), standby, away, unhealthy or drained; otherwise serving.
     OPERATING is the version that the member behaves as. LOWEST is the oldest version
     that its software supports (the setting lowest_supported).
 
@@ -66,8 +66,7 @@ async def members(*, target: Target = DEFAULT) -> None:
         print(line)
     for slot in response.slots:
         since = age(slot.at_ms, now_ms)
-        owner = "the rollout" if rollout_of(slot.by) else plain(slot.by)  # its id is no version
-        print(f"{owner} may take {plain(slot.name)} down, for {since}")
+        print(f"{author_text(slot.by)} may take {plain(slot.name)} down, for {since}")
 
 
 def _exclusions(excluded: Sequence[ExcludedMember], now_ms: int | None) -> Iterator[str]:
@@ -89,7 +88,7 @@ def state_text(member: Member | DegradedMember, now_ms: int | None) -> str:
     """Describe the state of a member and, unless it is "serving", how long it has lasted."""
     if isinstance(member, Member) and member.registered is False:
         return "not registered"
-    state = plain(member.state)
+    state = plain(shown_state(member.state))
     if state == MemberState.SERVING:
         return state
     since = f" for {age(member.state_since_ms, now_ms)}" if member.state_since_ms else ""
@@ -127,16 +126,15 @@ async def topology(*, target: Target = DEFAULT) -> None:
         )
     for node in (node for zone in response.zones for node in zone.nodes):
         if node.reported_by:
-            print(
-                f"{plain(node.reported_by)} reported {plain(node.name)} {plain(node.gossip_state)}"
-            )
+            state = shown_state(plain(node.gossip_state))
+            print(f"{plain(node.reported_by)} reported {plain(node.name)} {state}")
     print_pairs(_traffic(response))
 
 
 def _reachability(node: Reachability) -> tuple[object, ...]:
     """Return the table cells about a node: reachability, last contact, round trip and address."""
     return (
-        node.gossip_state,
+        node.gossip_state and shown_state(node.gossip_state),
         None if node.last_contact_s is None else span(node.last_contact_s),
         None if node.rtt_ms is None else f"{node.rtt_ms:.1f}",
         node.gossip_address,

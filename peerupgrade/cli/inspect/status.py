@@ -9,6 +9,7 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from peerupgrade.api.concerns import stopped_by
 from peerupgrade.api.structs.conversion import StepProgress
 from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster
@@ -27,6 +28,7 @@ from peerupgrade.cli.terminal.rollout_progress import (
 )
 from peerupgrade.cli.terminal.show import print_message, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
+from peerupgrade.core.explain.rollout_timeline import with_shown_steps
 from peerupgrade.core.model.history import change_text, kind_of
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
@@ -146,8 +148,12 @@ async def history(
             (
                 moment(entry.at),
                 entry.revision,
-                entry.by,
-                plain(change_text(entry.kind, entry.before, entry.after, entry.inputs)),
+                descriptions.author_text(entry.by),
+                plain(
+                    change_text(
+                        entry.kind, entry.before, entry.after, with_shown_steps(entry.inputs)
+                    )
+                ),
             )
             for entry in entries
         ),
@@ -226,12 +232,12 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     yield "settled", yes_no(cluster.settled)
     master = "none" if cluster.member_count == 0 else plain(cluster.master)  # the last one has left
     yield "master", f"{master} (epoch {cluster.epoch})"
-    yield from _upgrade_lines(cluster, now_ms)
+    yield from _upgrade_lines(cluster, "unfinished" if stopped_by(upgrade) else "in progress")
     if upgrade.rollout is not None:
         yield "rollout", f"{goal_text(upgrade.rollout)}: {short_progress(upgrade.rollout)}"
         if upgrade.rollout.pause is not None:
             pause = descriptions.hold_text(upgrade.rollout.pause, now_ms)
-            yield "paused", without_errors(pause, upgrade.rollout, headline, "above")
+            yield "paused", without_errors(pause, upgrade.rollout, headline)
     if cluster.hold is not None:
         yield "hold", descriptions.hold_text(cluster.hold, now_ms)
     for freeze in cluster.freezes:
@@ -245,15 +251,15 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     yield "blockers", "none" if count == 0 else f"{plain(count)}, see: peerupgrade why"
 
 
-def _upgrade_lines(cluster: Cluster, now_ms: int | None) -> Iterator[tuple[str, str]]:
-    upgrade, last = cluster.upgrade, cluster.last_upgrade
+def _upgrade_lines(cluster: Cluster, state: str) -> Iterator[tuple[str, str]]:
+    upgrade, last, now_ms = cluster.upgrade, cluster.last_upgrade, cluster.now_ms
     if cluster.bake is not None and not cluster.bake.is_over:
         left_ms = max(0, (cluster.bake.ends_at_ms or 0) - (now_ms or 0))
         yield "bake", f"{plain(cluster.bake.version)} becomes active in {span(left_ms / 1000)}"
     if upgrade is not None:
         yield (
             "upgrade",
-            f"from {plain(upgrade.before)}, in progress for {age(upgrade.started_at_ms, now_ms)}"
+            f"from {plain(upgrade.before)}, {state} for {age(upgrade.started_at_ms, now_ms)}"
             f" (since {moment(upgrade.started_at)})",
         )
     if last is not None:

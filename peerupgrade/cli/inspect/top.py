@@ -19,7 +19,7 @@ from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
-from peerupgrade.api.concerns import make_headline, shown_concerns
+from peerupgrade.api.concerns import shown_concerns, shown_headline, stopped_by
 from peerupgrade.api.member_states import MemberState
 from peerupgrade.api.structs.members import Member, Members
 from peerupgrade.api.structs.status import Cluster, Why
@@ -127,12 +127,7 @@ class TopScreen:
 
     def _head(self) -> Iterator[Text]:
         answers, old_s = self.answers, time.monotonic() - self.answers.at_s
-        headline = make_headline(
-            answers.why.blockers,
-            answers.upgrade.rollout,
-            answers.members.members,
-            answers.members.now_ms,
-        )
+        headline = shown_headline(answers.why.blockers, answers.upgrade, answers.members.members)
         name = f"{plain(answers.cluster_name)}: " if answers.cluster_name else ""
         yield Text(
             f"{name}{plain(headline.text)}",
@@ -189,7 +184,8 @@ def _rollout_lines(answers: Answers) -> Iterator[Text]:
             yield _pair("rollback", plain(rollout.cause or "requested by an operator"), _BUSY)
     elif answers.cluster.upgrade is not None:
         since = age(answers.cluster.upgrade.started_at_ms, answers.cluster.now_ms)
-        yield _pair("upgrade", f"in progress for {since}, without a rollout")
+        state = "unfinished" if stopped_by(upgrade) else "in progress"
+        yield _pair("upgrade", f"{state} for {since}, without a rollout")
     elif last is not None:
         how = f"{plain(last.before)} -> {plain(last.version)} at {moment(last.ended_at)}"
         yield _pair("last upgrade", f"{how}, took {span(last.duration_s)}")

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 
-from peerupgrade.api.concerns import find_concerns
+from peerupgrade.api.concerns import find_concerns, shown_code
 from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
 from peerupgrade.api.structs.status import Blocker, Finding, Hold, Repartition
@@ -12,11 +13,13 @@ from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.core.calendar.windows import with_zones
+from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, OnUnhealthy, Strategy, to_options
 from peerupgrade.wording.sentences import counted
 
 _BAR_CHARS = 20
+_ROLLOUT_ID = re.compile(r"\d+\.\d+")
 # Options of a rollout that are not shown as their name and value.
 _IN_OTHER_WORDS = (
     *("budget", "budget_percent", "one_zone", "canary", "order_by"),
@@ -46,12 +49,17 @@ def concern_title(one: Concern, now_ms: int | None) -> str:
     """Return the heading for a reason why an upgrade waits: its code, nodes and age."""
     since = f", for {age(one.since_ms, now_ms)}" if one.since_ms else ""
     names = f" {plain(join_names(one.subjects))}" if one.subjects else ""
-    return f"{plain(one.code)}{names}{since}"
+    return f"{plain(shown_code(one.code))}{names}{since}"
 
 
 def concern_lines(one: Concern) -> tuple[str, str]:
     """Return two lines on a reason why an upgrade waits: what was observed, and what to do."""
     return plain(one.evidence), f"-> {pasteable(plain(one.remedy))}"
+
+
+def author_text(by: str) -> str:
+    """Name the author of a change or the owner of a slot. A rollout's id looks like a version."""
+    return "the rollout" if _ROLLOUT_ID.fullmatch(rollout_of(by)) else plain(by)
 
 
 def hold_text(hold: Hold, now_ms: int | None) -> str:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from peerupgrade.api.client import Client
-from peerupgrade.api.concerns import find_concerns, make_headline
+from peerupgrade.api.concerns import find_concerns, shown_headline
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
@@ -20,7 +20,6 @@ _LASTING_REPORTS = 2
 _REPEATED_CHARS_MAX = 30  # a longer error is told only once on a screen
 # These explain why a rollout takes no node down for a while.
 _TIMED = (rollout_reasons.soaking.code, rollout_reasons.baking.code)
-_HEADLINE_CHARS_MAX = 60  # of evidence, which then fits on the first line
 _NAMED_MAX = 10  # more nodes that are down are counted by their step
 
 
@@ -29,35 +28,22 @@ async def headline_text(
 ) -> str:
     """Return the `state` line of a status screen, which says whether an operator must act.
 
-    `blockers` are the reasons why an upgrade waits. If there are none, the members are fetched, so
-    that the line can still name a stopped node. With `brief`, a long error is replaced by its kind
-    and "see below", because the screen lists it in full further down.
+    If there are no blockers, the members are fetched, so that the line can still name a stopped
+    node. `brief` is for screens that list the blockers, too.
     """
     members = (await client.members()).members if blockers == () else ()
-    headline = make_headline(blockers, upgrade.rollout, members, upgrade.now_ms)
-    text = headline.text
-    for blocker in (blockers or ()) if brief and headline.state == "urgent" else ():
-        if len(blocker.evidence) > _HEADLINE_CHARS_MAX:
-            about = f" ({blocker.subject})" if blocker.subject else ""
-            text = text.replace(
-                blocker.evidence, f"{blocker.code.replace('_', ' ')}{about}, see below"
-            )
-    return plain(text)
+    return plain(shown_headline(blockers, upgrade, members, brief=brief).text)
 
 
-def without_errors(text: str, rollout: Rollout, told: str, where: str) -> str:
-    """Replace long node errors in `text` by "see above" or "see below", to avoid repeating them.
-
-    `told` is the text that already shows the errors, and `where` is its place on the screen:
-    "above" or "below". The errors to look for are those of the nodes in `rollout`.
-    """
+def without_errors(text: str, rollout: Rollout, told: str) -> str:
+    """Remove the long errors of nodes from `text`, if the screen already has them in `told`."""
     for member in rollout.members:
         if member.step is not None:  # an older master's text has the exact name of the step
             name = plain(member.name)
             text = text.replace(f"{name}: {member.step} ", f"{name}: {shown_step(member.step)} ")
         for note in (member.note, member.health.note if member.health is not None else ""):
             if len(note) > _REPEATED_CHARS_MAX and plain(note) in told:
-                text = text.replace(f": {plain(note)}", f", see {where}")
+                text = text.replace(f": {plain(note)}", "")
     return text
 
 
@@ -110,7 +96,7 @@ def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
     left = f", about {span(rollout.remaining_s)} left" if rollout.remaining_s else ""
     verb = "rolled back" if rollout.rollback else "done"
     count = f"{plain(rollout.done)} of {plain(rollout.total)} nodes {verb}"
-    return f"{_bar(rollout)}, {count}{', waiting: see below' if waits else left}"
+    return f"{_bar(rollout)}, {count}{', waiting' if waits else left}"
 
 
 class Delays:

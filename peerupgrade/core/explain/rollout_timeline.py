@@ -20,11 +20,14 @@ from peerupgrade.core.model.history import HistoryKind, kind_of
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import TurnProgress, TurnState
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout.progress import MemberProgress, rollout_view
 
 _TOOK = "; took: "
 _PART = re.compile(r"([a-z ]+) ([0-9.]+) s")
+_STEP = re.compile(r"(?<= )[a-z]+(?=(?: failed| unknown)? [0-9.]+ s)")
+_TWICE = re.compile(r" (drain|verify) (\d+\.\d) s, \1 (\d+\.\d) s")
 _BEGINNINGS = (
     *(HistoryKind.ROLLOUT_TO, HistoryKind.TASK, HistoryKind.DOWNGRADE_TO),
     HistoryKind.ROLLED_BACK,  # this also occurs within a rollout, whose start then precedes it
@@ -105,6 +108,14 @@ class StepTimes:
         return f"{name} " + ", ".join(
             f"{what} {until_s - from_s:.1f} s" for (what, from_s), (_, until_s) in steps
         )
+
+
+def with_shown_steps(inputs: str) -> str:
+    """Return the text of a history entry with the durations of the steps that operators know."""
+    ended, took, steps = inputs.partition(_TOOK)
+    steps = _STEP.sub(lambda step: shown_step(step[0]), steps)
+    steps = _TWICE.sub(lambda both: f" {both[1]} {float(both[2]) + float(both[3]):.1f} s", steps)
+    return ended + took + steps
 
 
 def _names(inputs: str, after: str) -> list[str]:

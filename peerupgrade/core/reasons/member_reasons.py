@@ -131,7 +131,7 @@ def away(member: Member, acting: Version | None = None) -> Blocker:
     Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
 def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
-    """A member has not acknowledged the new admission floor (R19).
+    """A member is down, or has not acknowledged the new floor (R19). Screens say `unreachable`.
 
     The floor is the oldest release that may join. All members must know that it was lifted before
     the acting version rises.
