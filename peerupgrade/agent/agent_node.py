@@ -144,16 +144,11 @@ class AgentNode(Node):
         self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
-        """Set the function that runs the configured commands which print the node's labels.
-
-        Labels are names with values, by which an upgrade chooses the order of the nodes.
-        """
+        """Set the function that runs the configured commands which print the node's labels."""
         self._read_labels = read
 
     async def update_labels(self) -> None:
         """Run the commands that print label values, and report changed labels to the cluster.
-
-        Labels are names with values, by which an upgrade chooses the order of the nodes.
 
         Raises:
             ConfigError: A label cannot be read, or its value is too long or not valid text.
@@ -175,8 +170,8 @@ class AgentNode(Node):
     def change_settings(self, settings: Settings, changed: Collection[str]) -> None:
         """Apply changed access tokens, labels and address to the running node; ignore the rest.
 
-        Labels are names with values, by which an upgrade chooses the order of the nodes. The
-        address is the one that is shown to operators and other nodes, by default the node's URL.
+        The address is the one that is shown to operators and other nodes, by default the node's
+        URL.
 
         Args:
             settings: All settings, with their new values.
@@ -248,8 +243,6 @@ class AgentNode(Node):
 async def read_labels(settings: AgentSettings) -> dict[str, str]:
     """Run the commands of `label_commands`, and return their output by label name.
 
-    Labels are names with values, by which an upgrade chooses the order of the nodes.
-
     Raises:
         ProgramError: A command failed or printed nothing.
         TimeLimitError: A command took longer than `step_timeout_s`.
@@ -265,8 +258,8 @@ async def read_labels(settings: AgentSettings) -> dict[str, str]:
 def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it first refreshes the node's labels.
 
-    Labels are the names and values by which the master chooses the order of the nodes. No node is
-    taken down before all have run the prepare step, so the master chooses by current labels.
+    No node is taken down before all have run the prepare step, so the master chooses by current
+    labels.
 
     `prepare` is None if no such step is configured. The returned step then only refreshes the
     labels.

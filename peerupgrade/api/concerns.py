@@ -36,7 +36,7 @@ _ACTIONS = {
 
 
 def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Group the reasons why an upgrade waits (blockers), the most urgent group first.
+    """Group the blockers, the most urgent group first.
 
     Blockers that differ only in their node form one group, called a concern. The number of concerns
     for each kind of blocker is limited: any further blockers of that kind are merged into one last
@@ -56,11 +56,11 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
 
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
-    """Return the reasons why an upgrade waits, grouped for display.
+    """Return the blockers, grouped for display.
 
-    A reason that applies to several nodes is listed once. The mere fact that a node-by-node upgrade
-    is in progress is not listed, because the status line that is displayed above the list already
-    says so.
+    A blocker that applies to several nodes is listed once. The mere fact that a rollout is in
+    progress is not listed, because the status line that is displayed above the list already says
+    so.
     """
     return find_concerns(
         blocker for blocker in blockers if blocker.code != rollout_reasons.under_way.code
@@ -99,9 +99,9 @@ def make_headline(
 ) -> Headline:
     """Summarize the cluster in one line that says whether an operator must act.
 
-    `blockers` are the reasons why an upgrade waits, or None if they are not known. `rollout` is the
-    node-by-node upgrade in progress, if any. If there is neither a blocker nor a rollout to report,
-    the line names those `members` that are not serving.
+    `blockers` is None if they are not known. `rollout` is the rollout in progress, if any. If there
+    is neither a blocker nor a rollout to report, the line names those `members` that are not
+    serving.
     """
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
@@ -197,8 +197,8 @@ def _state_text(state: str, names: Sequence[str]) -> str:
 def _may_pass(member: Member, now_ms: int | None) -> bool:
     """True if a member's outage is probably planned or brief, so that nobody needs to act.
 
-    That is so if it has permission to be down (a slot), may just be restarting, or is a dead
-    container, which the cluster forgets by itself.
+    That is so if it has a slot, may just be restarting, or is a dead ephemeral node, which the
+    cluster forgets by itself.
     """
     is_ephemeral = member.policy == "serve"
     if member.has_slot or (is_ephemeral and member.state == MemberState.FAILED):

@@ -232,8 +232,7 @@ def _blocker_ages(report: ClusterReport) -> Metric:
 def _ages(record: ClusterRecord, now_ms: int) -> Metric:
     """Build the metric that says how long the current upgrade, pauses and hold have lasted.
 
-    A hold is an operator's order that keeps the acting version from rising. The metric has one
-    sample for each upgrade, pause or hold that currently exists.
+    The metric has one sample for each upgrade, pause or hold that currently exists.
     """
     rollout = record.rollout
     pauses = {

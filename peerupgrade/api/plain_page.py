@@ -14,10 +14,7 @@ from peerupgrade.guide.html import make_document
 
 
 def plain_page(cluster: Cluster, members: Members, why: Why, upgrade: Upgrade) -> str:
-    """Render the status of the cluster as an HTML page for browsers without JavaScript.
-
-    `why` lists the reasons why an upgrade has not finished.
-    """
+    """Render the status of the cluster as an HTML page for browsers without JavaScript."""
     headline = shown_headline(why.blockers, upgrade, members.members)
     facts = (
         ("acting version", cluster.acting or "none yet"),

@@ -257,7 +257,7 @@ def members_response(
 ) -> members.Members:
     """Build the response of `/v1/members`.
 
-    It lists the members, the excluded members, and the permissions to take a node down (slots).
+    It lists the members, the excluded members, and the slots.
     """
     snapshot = report.snapshot
     excluded = snapshot.excluded if snapshot is not None else {}
@@ -425,7 +425,7 @@ def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
 
 
 def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachability:
-    """Describe whether the answering node can reach another node by direct packets (gossip).
+    """Describe whether the answering node can reach another node by gossip.
 
     `seen` is what the answering node knows about the other one, or None if it knows nothing.
     `gossips` says whether the answering node takes part in gossip at all.
@@ -446,10 +446,7 @@ def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachabili
 
 
 def _collection_progress(collection: progress.CollectionProgress) -> conversion.CollectionProgress:
-    """Return the API form of the progress of converting one collection to a new format.
-
-    A collection is a named set of records that all nodes share.
-    """
+    """Return the API form of the progress of converting one collection to a new format."""
     return conversion.CollectionProgress(
         name=collection.collection,
         format=collection.target or None,
@@ -465,7 +462,7 @@ def _collection_progress(collection: progress.CollectionProgress) -> conversion.
 
 
 def _hook_progress(hook: progress.HookProgress) -> conversion.StepProgress:
-    """Convert the progress of a run-once function (hook), such as a migration, to its API form."""
+    """Convert the progress of a hook, such as a migration, to its API form."""
     return conversion.StepProgress.of(
         hook.state,
         units=hook.state.total,
@@ -484,10 +481,7 @@ def rehearsal_response(found: Sequence[Rehearsal]) -> conversion.Rehearsal:
 
 
 def _collection_rehearsal(rehearsal: Rehearsal) -> conversion.CollectionRehearsal:
-    """Return the API form of the result of converting a sample of one collection as a trial.
-
-    A collection is a named set of records that all nodes share.
-    """
+    """Return the API form of the result of converting a sample of one collection as a trial."""
     return conversion.CollectionRehearsal.of(
         rehearsal,
         name=rehearsal.collection,
@@ -507,8 +501,8 @@ def _collection_rehearsal(rehearsal: Rehearsal) -> conversion.CollectionRehearsa
 def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrade.Upgrade:
     """Build the response of `/v1/upgrade`: the current rollout, and the last that ended.
 
-    A rollout upgrades one node after the other. `gossip` shows which nodes the answering node can
-    reach directly, or is None if that is turned off.
+    `gossip` shows which nodes the answering node can reach directly, or is None if that is turned
+    off.
     """
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
@@ -535,7 +529,7 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 
 def _warnings(snapshot: Snapshot | None, view: RolloutView | None) -> tuple[str, ...]:
-    """Return warnings about the safeguards that the node-by-node upgrade in progress lacks.
+    """Return warnings about the safeguards that the rollout in progress lacks.
 
     For example, the nodes that are still to be upgraded may have no health probe, so that a crash
     would go unnoticed.

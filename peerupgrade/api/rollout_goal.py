@@ -35,8 +35,6 @@ _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by thems
 class Goal:
     """What a command with `--wait` waits for: that one rollout completes, or is rolled back.
 
-    A rollout is an upgrade that the cluster runs by itself, node by node.
-
     Attributes:
         rollout_id: The id of the rollout, or "" if the cluster has never had one. None stands
             for the rollout that the next current report shows; see `identified`.
@@ -80,8 +78,8 @@ def goal_of(upgrade: Upgrade) -> Goal:
 def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
     """Return the outcome of waiting for a rollout to end, or None if the wait must continue.
 
-    `goal` says which node-by-node upgrade (rollout) is awaited, and `upgrade` is a node's latest
-    report on it. A paused rollout counts as a failure.
+    `goal` says which rollout is awaited, and `upgrade` is a node's latest report on it. A paused
+    rollout counts as a failure.
     """
     if upgrade.live is False:
         return None

@@ -176,9 +176,8 @@ class Supervisor:
         installed version.
 
         Args:
-            leased: Whether the node's membership expires unless it is renewed (a lease). It may
-                have expired while no agent ran, so the adopted program is then stopped until the
-                node may serve again.
+            leased: Whether the node has a lease. It may have expired while no agent ran, so the
+                adopted program is then stopped until the node may serve again.
 
         Raises:
             PeerUpgradeError: The installed version cannot be read.

@@ -36,9 +36,8 @@ _PERHAPS_S = 60.0  # how long to wait for a reboot that a script may have asked 
 def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> TurnSteps:
     """Extend the steps of a node's upgrade, so that they can also run tasks, such as a reboot.
 
-    A task is a configured command that an operator has all nodes run, one after the other. It runs
-    in place of the restart step. `directory` is the node's state directory, where the agent notes
-    the current boot of the machine, to tell later whether it has rebooted.
+    A task runs in place of the restart step. `directory` is the node's state directory, where the
+    agent notes the current boot of the machine, to tell later whether it has rebooted.
     """
     drain, is_drained = steps.get("drain", (None, None))
     restart, is_restarted = steps.get(RESTART, (None, None))

@@ -46,9 +46,8 @@ class Concern(Response, frozen=True, kw_only=True):
 class Board(Freshness, frozen=True, kw_only=True):
     """An update for the live page: the whole cluster state at first, then only what has changed.
 
-    The parts of the page are the cluster's state, the node-by-node upgrade, the reasons why an
-    upgrade waits (`why`), a summary in one line (`headline`), and those reasons in groups
-    (`concerns`).
+    The parts of the page are the cluster's state, the rollout, the blockers (`why`), a summary in
+    one line (`headline`), and those blockers in groups (`concerns`).
 
     Attributes:
         name: The name of the cluster.

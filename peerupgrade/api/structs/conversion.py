@@ -10,8 +10,6 @@ from peerupgrade.api.structs.base import Response
 class CollectionProgress(Response, frozen=True, kw_only=True):
     """The progress of converting one collection of shared data to a new format.
 
-    A collection is a named set of records that all nodes share.
-
     Attributes:
         format: The target format; null if no member knows it.
         to_convert: The number of records left to convert, not counting those that have failed.
@@ -35,7 +33,7 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
 
 
 class StepProgress(Response, frozen=True, kw_only=True):
-    """The progress of a function that runs once per upgrade (a hook), such as a migration.
+    """The progress of a hook, such as a migration.
 
     Attributes:
         phase: `before` if it runs before the acting version rises, `migration` if it runs after all
@@ -72,8 +70,6 @@ class RehearsalFailure(Response, frozen=True, kw_only=True):
 
 class CollectionRehearsal(Response, frozen=True, kw_only=True):
     """The result of a trial conversion of a sample from one collection; nothing was written.
-
-    A collection is a named set of records that all nodes share.
 
     Attributes:
         format: The target format.

@@ -11,9 +11,6 @@ from peerupgrade.api.structs.status import Health
 class Reachability(Response, frozen=True, kw_only=True):
     """Whether the answering node can reach another node directly, by gossip packets.
 
-    Gossip is the exchange of packets directly between nodes, by which they find out which of them
-    are reachable.
-
     Attributes:
         gossip_state: `alive`, `suspected`, `failed`, `left` or `unknown`; null if the answering
             node does not gossip.
@@ -33,7 +30,7 @@ class Reachability(Response, frozen=True, kw_only=True):
 class Member(Reachability, frozen=True, kw_only=True):
     """A member of the cluster, as known from the store and from gossip.
 
-    Gossip consists of the packets that nodes send to each other directly. A null field is unknown.
+    A null field is unknown.
 
     Attributes:
         registered: Whether the store lists it as a member.
@@ -47,10 +44,10 @@ class Member(Reachability, frozen=True, kw_only=True):
             has confirmed.
         callback_failure: Why it could not switch to the acting version, or empty.
         drained: Whether it has stopped taking new work.
-        has_slot: Whether an upgrade or a script has permission to take it down now.
+        has_slot: Whether an upgrade or a script holds its slot.
         policy: What the member does while it cannot reach the store: `freeze` (keeps serving at its
-            version), `suspend` (stops when its membership expires), or `serve` (runs in a
-            short-lived container, and serves with its last known version).
+            version), `suspend` (stops when its membership expires), or `serve` (is ephemeral, and
+            serves with its last known version).
         release: The release of peerupgrade that it runs.
         loopback: An id that members have in common if they share a loopback interface. Older
             releases have none.
@@ -116,7 +113,7 @@ class Slot(Response, frozen=True, kw_only=True):
 
 
 class Members(Freshness, frozen=True, kw_only=True):
-    """All members, excluded members, and permissions to take a node down, sorted by name."""
+    """All members, excluded members, and slots, sorted by name."""
 
     members: tuple[Member, ...] = ()
     excluded: tuple[ExcludedMember, ...] = ()
@@ -159,7 +156,7 @@ class Traffic(Response, frozen=True, kw_only=True):
 
 
 class Topology(Response, frozen=True, kw_only=True):
-    """The nodes that the node `answered_by` knows from direct packets (gossip), by zone."""
+    """The nodes that the node `answered_by` knows from gossip, by zone."""
 
     answered_by: str = ""
     gossip_address: str = ""

@@ -115,7 +115,7 @@ class SetHold(Request, frozen=True, kw_only=True):
 
 
 class AddFreeze(Request, frozen=True, kw_only=True):
-    """A request to add a freeze, which is a period in which nothing is upgraded.
+    """A request to add a freeze.
 
     Attributes:
         period: A range such as `2026-12-20..2027-01-04`, with times or a time zone if needed.
@@ -127,7 +127,7 @@ class AddFreeze(Request, frozen=True, kw_only=True):
 
 
 class RemoveFreeze(Request, frozen=True, kw_only=True):
-    """A request to remove a freeze, which is a period in which nothing is upgraded.
+    """A request to remove a freeze.
 
     Attributes:
         period: The period of the freeze to remove.
@@ -169,7 +169,7 @@ class ExcludeMember(Request, frozen=True, kw_only=True):
 
 
 class TakeSlot(Request, frozen=True, kw_only=True):
-    """A request for permission to take the node `name` down.
+    """A request to take the slot of the node `name`.
 
     Attributes:
         budget: The number of nodes that may be down at the same time.
@@ -181,7 +181,7 @@ class TakeSlot(Request, frozen=True, kw_only=True):
 
 
 class ReturnSlot(Request, frozen=True, kw_only=True):
-    """A request to give back the permission to take the node `name` down.
+    """A request to return the slot of the node `name`.
 
     Attributes:
         outcome: `up` (the node serves again), `unused` (it was not taken down) or `gone` (it will
@@ -256,7 +256,7 @@ class Rehearse(Request, frozen=True, kw_only=True):
 
 
 class PictureSize(Request, frozen=True, kw_only=True):
-    """A request for a chart of each node's steps in the latest node-by-node upgrade.
+    """A request for a chart of each node's steps in the latest rollout.
 
     Attributes:
         width: The width of the picture in pixels.
@@ -320,7 +320,7 @@ class StartTask(Request, frozen=True, kw_only=True):
 
 
 class ChangeUpgrade(Request, frozen=True, kw_only=True):
-    """A request to change options of the node-by-node upgrade in progress, such as its pace.
+    """A request to change options of the rollout in progress, such as its pace.
 
     Attributes:
         strategy: The options to change; the others keep their value.
@@ -344,7 +344,7 @@ class RetryNode(Request, frozen=True, kw_only=True):
 
 
 class SkipNode(Request, frozen=True, kw_only=True):
-    """A request to leave the node `name` out of the node-by-node upgrade in progress.
+    """A request to leave the node `name` out of the rollout in progress.
 
     Attributes:
         now: Stop the node's running upgrade step instead of waiting for its end.
@@ -357,7 +357,7 @@ class SkipNode(Request, frozen=True, kw_only=True):
 
 
 class AbortUpgrade(Request, frozen=True, kw_only=True):
-    """A request to abort the node-by-node upgrade in progress.
+    """A request to abort the rollout in progress.
 
     Attributes:
         rollback: Reinstall the previous version on every upgraded node.

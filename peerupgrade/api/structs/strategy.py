@@ -54,14 +54,14 @@ else:
 
 
 def options_of(strategy: rollout_options.Strategy) -> StrategyOptions:
-    """Convert the options of a node-by-node upgrade, such as its pace, to their API form."""
+    """Convert the options of a rollout, such as its pace, to their API form."""
     values = rollout_options.to_options(strategy)
     share = values.pop("budget_percent")
     return StrategyOptions(**values | ({"budget": f"{share}%"} if share else {}))
 
 
 def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
-    """Convert the options of a node-by-node upgrade from their API form to the internal one.
+    """Convert the options of a rollout from their API form to the internal one.
 
     Values that cannot be parsed are ignored, because they come from newer releases.
     """
@@ -86,6 +86,6 @@ def changes_in(options: StrategyChanges) -> rollout_options.Changes:
 
 
 def _given(options: Any) -> dict[str, Any]:
-    """Return the options of a node-by-node upgrade that are not None, as a dictionary by name."""
+    """Return the options of a rollout that are not None, as a dictionary by name."""
     values = {name: getattr(options, name, None) for name in rollout_options.OPTIONS}
     return {name: value for name, value in values.items() if value is not None}

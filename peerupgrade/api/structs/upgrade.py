@@ -18,7 +18,7 @@ from peerupgrade.core.model.rollout_kinds import (
 
 
 class RolloutMember(Response, frozen=True, kw_only=True):
-    """The progress of one node in a rollout, which upgrades the nodes in turn.
+    """The progress of one node in a rollout.
 
     Attributes:
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
@@ -46,7 +46,7 @@ class RolloutMember(Response, frozen=True, kw_only=True):
 
 
 class Rollout(Response, frozen=True, kw_only=True):
-    """The rollout in progress, which upgrades the nodes in turn.
+    """The rollout in progress.
 
     Attributes:
         failed: The nodes that were left out after a failure.
@@ -98,7 +98,7 @@ class Rollout(Response, frozen=True, kw_only=True):
 
 
 class EndedRollout(Response, frozen=True, kw_only=True):
-    """A rollout that has ended; a rollout upgrades one node after the other.
+    """A rollout that has ended.
 
     Attributes:
         outcome: `done`, `prepared` (the nodes only got the version ready, as requested), `aborted`
@@ -144,8 +144,6 @@ class AcceptedRollout(Response, frozen=True, kw_only=True):
 class Upgrade(Freshness, frozen=True, kw_only=True):
     """The rollout in progress, if any, and the most recently ended upgrade and task.
 
-    A rollout upgrades one node after the other, or runs a task on each, such as a restart.
-
     Attributes:
         switch_pending: Whether the acting version is about to rise, or a node has not confirmed it
             yet.
@@ -168,8 +166,6 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
 
 class TimelinePart(Response, frozen=True, kw_only=True):
     """A period in the timeline of a rollout: one step of a node's upgrade, or a pause.
-
-    A rollout upgrades one node after the other.
 
     Attributes:
         what: The step, followed by its state unless it simply ran, such as `install failed`; empty
@@ -196,8 +192,7 @@ class TimelineNode(Response, frozen=True, kw_only=True):
 class Timeline(Response, frozen=True, kw_only=True):
     """The timeline of the latest rollout, as far as the cluster's history still records it.
 
-    A rollout upgrades one node after the other. The timeline shows when each node ran each of its
-    steps.
+    The timeline shows when each node ran each of its steps.
 
     Attributes:
         title: A title such as `rollout to 2.0`; empty if there was no rollout.
@@ -224,7 +219,7 @@ class PlannedNode(Response, frozen=True, kw_only=True):
             being upgraded).
         reachable: False if its membership has expired, or it is down or suspected to be.
         resigns: Whether it hands the role of master over before it is taken down.
-        slot_by: The holder of the permission to take it down; null if there is none.
+        slot_by: The holder of its slot; null if there is none.
     """
 
     name: str = ""
@@ -255,8 +250,6 @@ class Batch(Response, frozen=True, kw_only=True):
 
 class Capacity(Response, frozen=True, kw_only=True):
     """How many members a zone has, how many serve, and how many an upgrade would take down.
-
-    A zone is a group of nodes, such as a data centre.
 
     Attributes:
         down_max: How many members the upgrade takes down at the same time.
@@ -301,8 +294,6 @@ class PlannedSteps(Response, frozen=True, kw_only=True):
 class PlannedConversion(Response, frozen=True, kw_only=True):
     """How an upgrade would convert one collection of shared data.
 
-    A collection is a named set of records that all nodes share.
-
     Attributes:
         to_convert: The number of records to convert; null while no member knows the new format.
     """
@@ -326,7 +317,7 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         order: The nodes to upgrade, first to last.
         batches: The same nodes, grouped by when they are down.
         starts_at: The earliest start; null if there is nothing to do.
-        turn_s: How long one node took in the last node-by-node upgrade.
+        turn_s: How long one node took in the last rollout.
         duration_s: The estimated duration of the whole upgrade.
         done: The nodes that already have the version.
         skipped: The nodes that are left out.

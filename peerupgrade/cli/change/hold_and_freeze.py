@@ -136,7 +136,7 @@ async def remove_freeze(
 
 
 def _show_freezes(target: Target, client: Client, cluster: ClusterRecord) -> None:
-    """Print the cluster's freezes, the periods without upgrades, as a table or as JSON."""
+    """Print the cluster's freezes as a table or as JSON."""
     if target.printed_json(client):
         return
     print_staleness(cluster)

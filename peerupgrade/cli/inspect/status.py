@@ -272,7 +272,7 @@ def _upgrade_lines(cluster: Cluster, state: str) -> Iterator[tuple[str, str]]:
 
 
 def _migration_text(migration: StepProgress) -> str:
-    """Describe the progress of a run-once function, such as a migration, for `status`."""
+    """Describe the progress of a hook, such as a migration, for `status`."""
     bar = descriptions.progress_bar(migration.progress)
     phrases = [f"{plain(migration.version)} {plain(migration.name)}: {bar}"]
     if migration.failure:

@@ -47,11 +47,7 @@ _NO_CHANGES: Any = Changes()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class ChosenStrategy:
-    """A rollout's strategy as given on the command line: a file, and options that override it.
-
-    A strategy is the set of options for a node-by-node upgrade, such as how many nodes may be down
-    at once.
-    """
+    """A rollout's strategy as given on the command line: a file, and options that override it."""
 
     strategy: Annotated[
         Path | None,

@@ -34,10 +34,10 @@ _ON_UNHEALTHY = {
 
 
 def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bool = False) -> None:
-    """Print each reason why an upgrade waits (a blocker), with its age, evidence and remedy.
+    """Print each blocker, with its age, evidence and remedy.
 
-    A reason that applies to several nodes is printed once. With `apart`, an empty line precedes
-    each reason.
+    A blocker that applies to several nodes is printed once. With `apart`, an empty line precedes
+    each.
     """
     for concern in find_concerns(blockers):
         if apart:
@@ -46,14 +46,14 @@ def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bo
 
 
 def concern_title(one: Concern, now_ms: int | None) -> str:
-    """Return the heading for a reason why an upgrade waits: its code, nodes and age."""
+    """Return the heading for a blocker: its code, nodes and age."""
     since = f", for {age(one.since_ms, now_ms)}" if one.since_ms else ""
     names = f" {plain(join_names(one.subjects))}" if one.subjects else ""
     return f"{plain(shown_code(one.code))}{names}{since}"
 
 
 def concern_lines(one: Concern) -> tuple[str, str]:
-    """Return two lines on a reason why an upgrade waits: what was observed, and what to do."""
+    """Return two lines on a blocker: what was observed, and what to do."""
     return plain(one.evidence), f"-> {pasteable(plain(one.remedy))}"
 
 

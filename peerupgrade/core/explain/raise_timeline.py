@@ -17,8 +17,8 @@ _SLOWEST = 10
 class RaiseTimeline(Struct, frozen=True, kw_only=True):
     """How long each phase took when the acting version rose once (a "raise").
 
-    The master first announces a raise by lifting the admission floor, the oldest release that may
-    join. Times are in milliseconds since the master learned that the floor had risen.
+    The master first announces a raise by lifting the admission floor. Times are in milliseconds
+    since the master learned that the floor had risen.
 
     Attributes:
         version, before: The acting version after and before the raise.

@@ -132,7 +132,7 @@ def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
 
 
 def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
-    """Yield the blockers about members that get a rollout's release ready, as by a download.
+    """Yield the blockers about members that get a rollout's release ready.
 
     Each member whose preparation has failed gets its own blocker. All that are still busy share
     one.
@@ -265,10 +265,9 @@ def _no_slot(
 ) -> Iterator[Blocker]:
     """Yield a blocker if a rollout cannot take `member` down because too many others are down.
 
-    The rollout's limit on members that are down (R29) is checked twice: against the members that
-    the master counts as down, and against those that the store counts. Nothing is yielded if
-    running upgrades and unhealthy programs alone reach the limit, because they have blockers of
-    their own.
+    The rollout's budget (R29) is checked twice: against the members that the master counts as down,
+    and against those that the store counts. Nothing is yielded if running upgrades and unhealthy
+    programs alone reach the limit, because they have blockers of their own.
     """
     record = snapshot.record
     down, budget = down_and_budget(snapshot, member)

@@ -50,7 +50,7 @@ class TurnProgress(Struct, frozen=True):
     """The progress of a node's upgrade, which the node saves to disk before it acts on it.
 
     Attributes:
-        turn: The id of the master's order for this upgrade.
+        turn: The id of the turn.
         version: The version to install.
         before: The version that was installed before.
         step, state: The current step and its state.
@@ -115,7 +115,7 @@ class TurnProgress(Struct, frozen=True):
     def is_abandoned(self, turn: Turn | None) -> bool:
         """True if this upgrade was given up, so the node should serve again without finishing it.
 
-        `turn` is the master's current order for this node, if there is one.
+        `turn` is this node's current turn, if there is one.
         """
         # Without an order, nobody could retry a step that fails.
         if turn is None or turn.id != self.turn:
@@ -138,7 +138,7 @@ class TurnProgress(Struct, frozen=True):
 class Turn(Struct, frozen=True):
     """The master's order, in a rollout, that one member upgrade now or get the release ready.
 
-    For an upgrade, the rollout holds a slot: the permission to take that member down.
+    For an upgrade, the rollout holds a slot.
 
     Attributes:
         id: Identifies this order. The ids of later orders have higher numbers.
@@ -176,13 +176,11 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     Attributes:
         version: The version to install on every member.
         turns: The node upgrades that are in progress.
-        preparing: The orders for members that are getting the release ready, as by a download, or
-            have failed to. These members keep serving.
+        preparing: The orders for members that are getting the release ready, or have failed to.
+            These members keep serving.
         prepare_only: Whether the rollout ends once every member has prepared.
-        stages_done: How many stages are over. A stage is a number or percentage of members after
-            which the rollout waits.
-        on_probation: Whether all members have the version, and only its probation is left: the
-            period in which its behaviour is on, but can still be taken back.
+        stages_done: How many stages are over.
+        on_probation: Whether all members have the version, and only its probation is left.
         skipped: The members that keep their version.
         failed: The members that the rollout itself has skipped after a failure, since it was last
             resumed.
@@ -239,11 +237,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     @cached_property
     def phase(self) -> RolloutPhase:
-        """The phase of the rollout: preparing, running, on probation, rolling back or aborted.
-
-        On probation, all members have the new release and its behaviour is on, but that behaviour
-        can still be taken back.
-        """
+        """The phase of the rollout: preparing, running, on probation, rolling back or aborted."""
         return derive_phase(
             aborted=self.aborted,
             rollback=self.rollback,
@@ -256,8 +250,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         """True while this rollout keeps a rise of the acting version from beginning.
 
         A rise begins by barring older releases from joining. That step is needed for a probation,
-        the period in which the new behaviour is on but can be taken back, so a rollout does not
-        prevent it merely by being on probation. `commit.lua` has the same rule.
+        so a rollout does not prevent it merely by being on probation. `commit.lua` has the same
+        rule.
         """
         match self.kind:
             case RolloutKind.RESTART | RolloutKind.TASK:
@@ -322,11 +316,11 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
                 return f"was upgraded to {installed}"
 
     def turn_of(self, node_id: str) -> Turn | None:
-        """Return the master's order to upgrade this member; None unless that is in progress."""
+        """Return this member's turn; None unless it is in progress."""
         return self._turns.get(node_id)
 
     def preparation_of(self, node_id: str) -> Turn | None:
-        """Return the master's order for this member to get the release ready, as by a download.
+        """Return the master's order for this member to get the release ready.
 
         The result is None unless that prepare step is in progress or has failed.
         """

@@ -45,7 +45,7 @@ class RolloutKind(StrEnum):
 
     @property
     def obeys_freezes(self) -> bool:
-        """True if this kind of rollout waits during a freeze, a period set to have no upgrades.
+        """True if this kind of rollout waits during a freeze.
 
         A downgrade does not, because the way back from a bad release must always be open.
         """
@@ -143,7 +143,7 @@ def derive_kind(task: str, *, downgrade: bool, prepare_only: bool) -> RolloutKin
     """Return the kind of a rollout, such as upgrade or restart, from its stored flags.
 
     `task` is what every node runs instead of an installation, such as `restart`, or "" if a release
-    is installed. `prepare_only` says that the nodes only get the release ready, as by a download.
+    is installed. `prepare_only` says that the nodes only get the release ready.
     """
     if task:
         return RolloutKind.RESTART if task == RESTART else RolloutKind.TASK

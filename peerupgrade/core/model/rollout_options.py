@@ -172,8 +172,7 @@ class Strategy:
     def delays_raise(self) -> bool:
         """True if the acting version must wait some time after the last node has been upgraded.
 
-        The wait is either a bake time, in which the nodes only run the new release, or a probation,
-        in which its new behaviour is on but can still be taken back.
+        The wait is a bake time or a probation.
         """
         return self.bake_ms > 0 or self.probation_ms > 0
 

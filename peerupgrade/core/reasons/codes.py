@@ -62,7 +62,7 @@ class Reason(Generic[_P, _R]):
 def reason(
     remedy: str, traits: Trait = Trait.NONE, *, code: str = ""
 ) -> Callable[[Callable[_P, _R]], Reason[_P, _R]]:
-    """Declare a function as a kind of blocker, that is, a reason why an upgrade waits.
+    """Declare a function as a kind of blocker.
 
     The first line of the function's docstring is its meaning in the guide.
 

@@ -249,7 +249,6 @@ def hooks_not_begun(
 def before_step(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
     """A hook that must run before the raise is not finished.
 
-    A hook is a function that runs once for the cluster, here before the acting version rises.
     `action` is the advice for operators, and `is_passing` says whether the wait will probably end
     by itself.
     """

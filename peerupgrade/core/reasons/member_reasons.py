@@ -133,8 +133,7 @@ def away(member: Member, acting: Version | None = None) -> Blocker:
 def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
     """A member is down, or has not acknowledged the new floor (R19). Screens say `unreachable`.
 
-    The floor is the oldest release that may join. All members must know that it was lifted before
-    the acting version rises.
+    All members must know that the floor was lifted before the acting version rises.
     """
     predicate = f"has not acknowledged that {record.floor} is next"
     return _missing(unresponsive.code, member.id, record.floor_at_ms, predicate)
@@ -153,9 +152,8 @@ def not_informed(change: Repartition, member: Member) -> Blocker:
 def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
     """A member may still show the provisional behaviour of a version that was taken back (R37).
 
-    During probation, a period before the acting version rises, the next version's behaviour is on
-    provisionally. The probation was cancelled, and this member has not confirmed that it has turned
-    the behaviour off.
+    The probation was cancelled, and this member has not confirmed that it has turned the behaviour
+    off.
     """
     predicate = f"has not confirmed that the provisional behaviour of {record.floor} is over"
     return _missing(not_withdrawn.code, member.id, 0, predicate)  # the time is not recorded

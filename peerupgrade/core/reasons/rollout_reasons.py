@@ -481,8 +481,7 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
 def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blocker:
     """Upgraded nodes must run for a while before the next stage.
 
-    A stage is a number or percentage of members after which the rollout waits. `upgraded` is the
-    number of nodes upgraded so far, and the wait ends at `until_ms`.
+    `upgraded` is the number of nodes upgraded so far, and the wait ends at `until_ms`.
     """
     return Blocker(
         in_stage.code,
@@ -556,8 +555,8 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
 def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     """Return the blocker for a script that has not returned its slot for a node.
 
-    A slot is the permission to take one node down. The node is up again or, if `is_member` is
-    false, has left the cluster, so the script has probably forgotten to return the slot.
+    The node is up again or, if `is_member` is false, has left the cluster, so the script has
+    probably forgotten to return the slot.
     """
     state, option = ("is up", "--unused") if is_member else ("has left the cluster", "--gone")
     return Blocker(
@@ -577,9 +576,6 @@ def budget_spent(
     member: Member, budget: int, down: Sequence[str], slots: Sequence[str], since_ms: int
 ) -> Blocker:
     """Other nodes are down or have the slots.
-
-    A slot is the permission to take a node down, and the rollout's limit on nodes that are down
-    (its budget) allows no further one.
 
     Args:
         member: The member that is next.

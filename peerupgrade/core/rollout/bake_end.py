@@ -16,10 +16,7 @@ from peerupgrade.errors import RefusedError
 
 
 class EndBake(Struct, frozen=True):
-    """The command to end the bake time early.
-
-    The bake time is how long all members must run a release before the acting version rises.
-    """
+    """The command to end the bake time early."""
 
     by: str
     reason: str = ""

@@ -28,8 +28,8 @@ def down_and_budget(
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
     The names are those of members that are being upgraded, are unreachable or, in most cases, have
-    an unhealthy program or one that gets no work (drained). Members that have not confirmed the
-    acting version are not added, because the store counts those itself.
+    an unhealthy program or a drained one. Members that have not confirmed the acting version are
+    not added, because the store counts those itself.
     """
     record = snapshot.record
     rollout = record.rollout
@@ -60,7 +60,7 @@ def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
     """Return the members that the store counts as down.
 
     These are the members that have not confirmed the acting version, and those for which a rollout
-    or a script holds a slot, the permission to take the member down.
+    or a script holds a slot.
     """
     return unconfirmed_members(snapshot).union(snapshot.slots)
 

@@ -85,8 +85,7 @@ class StartRollout(Struct, frozen=True):
     Attributes:
         lowest: The lowest version that the new release supports. With None, it is taken from the
             members that have the release.
-        prepare_only: Whether the members only get the release ready, as by a download, so that none
-            is taken down.
+        prepare_only: Whether the members only get the release ready, so that none is taken down.
     """
 
     version: Version
@@ -128,10 +127,7 @@ class PauseRollout(Struct, frozen=True):
 
 
 class ResumeRollout(Struct, frozen=True):
-    """The command to resume a paused rollout, or to end its wait between two stages.
-
-    A stage is a number or percentage of members after which the rollout waits.
-    """
+    """The command to resume a paused rollout, or to end its wait between two stages."""
 
     by: str
     reason: str = ""

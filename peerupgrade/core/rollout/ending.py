@@ -57,8 +57,8 @@ def _after_preparing(
 ) -> Decision | None:
     """Return the decision to request a lower acting version, in a rollout of an older release.
 
-    The result is None until every member has got that release ready, as by a download (R45). If no
-    member is left to downgrade, the decision ends the rollout instead.
+    The result is None until every member has got that release ready (R45). If no member is left to
+    downgrade, the decision ends the rollout instead.
     """
     if rollout.pause is not None or record.downgrade is not None:
         return None
@@ -97,9 +97,7 @@ def _begin_probation(
 ) -> Decision | None:
     """Return the decision to put the new version on probation, if that is due; or None.
 
-    Probation is a period before the acting version rises in which the new behaviour is on, but can
-    still be taken back. It is due if the rollout's options ask for it, and all members have the new
-    version.
+    It is due if the rollout's options ask for it, and all members have the new version.
     """
     has_probation = rollout.kind is RolloutKind.UPGRADE and rollout.strategy.probation_ms
     if not has_probation or not has_raise_ahead(snapshot):
@@ -117,11 +115,10 @@ def _after_probation(
 ) -> Decision | None:
     """Return the decision that ends a rollout that is on probation; None if it is too early.
 
-    On probation, the new behaviour is on but can still be taken back. The rollout ends once the
-    acting version has risen. There is one special case: the acting version cannot rise while the
-    rollout lists members as rolled back. If operators have since upgraded those members by hand,
-    the rollout and the acting version would wait for each other forever. The decision then is to
-    empty that list.
+    The rollout ends once the acting version has risen. There is one special case: the acting
+    version cannot rise while the rollout lists members as rolled back. If operators have since
+    upgraded those members by hand, the rollout and the acting version would wait for each other
+    forever. The decision then is to empty that list.
     """
     if not has_raise_ahead(snapshot):
         return _end(snapshot, rollout, now_ms) if _are_all_well(snapshot, rollout) else None

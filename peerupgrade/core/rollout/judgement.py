@@ -57,8 +57,8 @@ class Judgement:
     def _turn_to_judge(self) -> str:
         """Return the id of this node's upgrade if its checks should be measured now; else "".
 
-        Checks are measurements such as the error rate. They are measured only if the node was
-        upgraded successfully in the current rollout, and is not being rolled back.
+        Checks run only if the node was upgraded successfully in the current rollout, and is
+        not being rolled back.
         """
         membership, view = self.membership, self.membership.view
         if view is None or not view.verified or view.record is None:

@@ -61,7 +61,7 @@ class NodePreparation:
     def ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Report to the store whether this node has got a release ready, as by a download.
+        """Report to the store whether this node has got a release ready.
 
         This is called when the step that `order` started has ended, and `note` is the step's
         output. The result of an order that is no longer running is ignored.

@@ -79,7 +79,7 @@ class NodeUpgrade:
     _requested_return_as: tuple[object, ...] | None = None
 
     def reconcile(self, now: float) -> list[Effect]:
-        """Take the next step of this node's upgrade, if the master's order calls for one."""
+        """Take the next step of this node's upgrade, if its turn calls for one."""
         self._read_turn()
         membership, turn = self.membership, self._turn
         progress = membership.disk.saved.turn_progress
@@ -111,8 +111,7 @@ class NodeUpgrade:
         """Run the failed step of this node's upgrade again.
 
         If the step failed because the right release is not installed, the node goes back far enough
-        to repeat the installation. `turn` is the master's order, which has the number of the new
-        attempt.
+        to repeat the installation. `turn` has the number of the new attempt.
         """
         step = progress.step
         if step is TurnStep.VERIFY and not self._is_installed(progress):
@@ -271,8 +270,7 @@ class NodeUpgrade:
     def _has_passed(self, turn: Turn) -> bool:
         """True if the installed version is already newer than the one that `turn` orders.
 
-        `turn` is the master's order to upgrade this node. The result is false for rollbacks and
-        tasks.
+        The result is false for rollbacks and tasks.
         """
         view = self.membership.view
         rollout = view.record.rollout if view is not None and view.record is not None else None
@@ -315,8 +313,8 @@ class NodeUpgrade:
     def _undrain(self, now: float, drained: TurnProgress) -> list[Effect]:
         """Let a node that stayed drained after its upgrade get work again, once it is healthy.
 
-        A drained node is one from which work was withdrawn. This begins the undrain step, and
-        repeats a failed one with growing pauses. `drained` is the saved progress of that upgrade.
+        This begins the undrain step, and repeats a failed one with growing pauses. `drained` is the
+        saved progress of that upgrade.
         """
         if self.membership.operating is None or not is_healthy(self.membership.health):
             return []

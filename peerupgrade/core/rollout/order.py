@@ -73,7 +73,7 @@ def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) 
     """Yield the members of `waiting` that a rollout may take down in one batch with `first`.
 
     If the rollout goes zone by zone, they are those of the same zone. The sequence ends before a
-    member that must be upgraded alone. The caller applies the limit on members that are down.
+    member that must be upgraded alone. The caller applies the budget.
     """
     rollout = record.rollout
     zone = batch_zone(rollout, first)
@@ -110,8 +110,7 @@ def next_candidate(
 ) -> Member | None:
     """Return the member that a rollout would take down next; None if there is none.
 
-    The rollout's limit on how many members may be down at once is ignored. Members that are not
-    known to be alive are passed over.
+    The rollout's budget is ignored. Members that are not known to be alive are passed over.
     """
     return next(_candidates(snapshot, now_ms, liveness), None)
 

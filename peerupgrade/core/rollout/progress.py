@@ -35,7 +35,7 @@ class MemberProgress(Struct, frozen=True):
     Attributes:
         state: "done", "skipped", "waiting" or "in_progress".
         turn_progress: The progress of the member's upgrade. Until the upgrade begins, it is the
-            progress of getting the release ready, as by a download.
+            progress of getting the release ready.
     """
 
     member: Member

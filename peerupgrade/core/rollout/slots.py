@@ -29,8 +29,7 @@ def slot_request(
 ) -> TakeSlot | ReturnSlot | None:
     """Return the master's next request to take or return slots; None if none is needed.
 
-    A slot is the permission to take a member down. `acknowledged` names the members whose slots the
-    store has confirmed to this master.
+    `acknowledged` names the members whose slots the store has confirmed to this master.
     """
     record = snapshot.record
     if record is None or not (record.rollout or snapshot.slots) or not snapshot.verified:
@@ -91,7 +90,7 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
 
 
 def has_slot(snapshot: Snapshot, node_id: str) -> bool:
-    """True if a rollout holds this member's slot, the permission to take the member down.
+    """True if a rollout holds this member's slot.
 
     A slot that an operator or a script holds does not count.
     """
@@ -102,8 +101,7 @@ def has_slot(snapshot: Snapshot, node_id: str) -> bool:
 def slots_after(snapshot: Snapshot, request: TakeSlot | ReturnSlot, now_ms: int) -> Snapshot:
     """Return the snapshot with the slots that a successful request has taken or returned.
 
-    A slot is the permission to take a member down. The master must apply the change itself, because
-    changes of slots are not broadcast.
+    The master must apply the change itself, because changes of slots are not broadcast.
     """
     slots = dict(snapshot.slots)
     for node_id in request.ids:

@@ -16,10 +16,7 @@ from peerupgrade.core.rollout.members import (
 
 
 def current_stage(rollout: Rollout) -> RolloutStage | None:
-    """Return the stage that the rollout is in; None if it has no stages or all are over.
-
-    A stage is a number or percentage of members after which the rollout waits.
-    """
+    """Return the stage that the rollout is in; None if it has no stages or all are over."""
     stages = parse_stages(rollout.strategy.stages)
     return stages[rollout.stages_done] if rollout.stages_done < len(stages) else None
 
@@ -27,8 +24,7 @@ def current_stage(rollout: Rollout) -> RolloutStage | None:
 def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members the rollout may upgrade in its current stage.
 
-    A stage is a number or percentage of members after which the rollout waits. If no stage is left,
-    the result is the size of the cluster.
+    If no stage is left, the result is the size of the cluster.
     """
     stage, members = current_stage(rollout), len(rollout_names(snapshot))
     if stage is None:
@@ -39,8 +35,7 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
     """Return the rollout's current stage if all its node upgrades are done; otherwise None.
 
-    A stage is a number or percentage of members after which the rollout waits. The result is also
-    None if no member is left for a later stage.
+    The result is also None if no member is left for a later stage.
     """
     if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
@@ -50,8 +45,7 @@ def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None
 def stage_ends_at_ms(snapshot: Snapshot) -> int:
     """Return when a rollout's next stage begins, by the store's clock; 0 if no time is set.
 
-    A stage is a number or percentage of members that must run for a while before more are upgraded.
-    That wait starts again when an upgraded node restarts.
+    The wait starts again when an upgraded node restarts.
     """
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     stage = completed_stage(snapshot, rollout) if rollout is not None else None
@@ -62,10 +56,7 @@ def stage_ends_at_ms(snapshot: Snapshot) -> int:
 
 
 def begin_next_stage(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    """Return the rollout advanced past every stage whose number of upgrades has been reached.
-
-    A stage is a number or percentage of members after which the rollout waits.
-    """
+    """Return the rollout advanced past every stage whose number of upgrades has been reached."""
     have, members = len(upgraded_names(snapshot)), len(rollout_names(snapshot))
     stages = parse_stages(rollout.strategy.stages)
     done = rollout.stages_done

@@ -66,7 +66,6 @@ def recovers_until_ms(member: Member) -> int:
 def bakes_until_ms(snapshot: Snapshot) -> int:
     """Return when a rollout's bake time ends, by the store's clock; 0 if it has none.
 
-    The bake time is how long all nodes must run the new release before the acting version rises.
     The result assumes that all nodes have the release. The time starts again when a node restarts,
     and when a paused rollout is resumed.
     """

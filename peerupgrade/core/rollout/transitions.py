@@ -82,7 +82,7 @@ def rollout_decision(
         snapshot: The current state of the cluster.
         now_ms: The time on the store's clock.
         acknowledged: The members that this master may take down, because the store has durably
-            granted this master their slots (the permissions to do so).
+            granted this master their slots.
         liveness: Which members are alive.
     """
     if not has_rollout(snapshot) or not snapshot.verified:
@@ -198,8 +198,8 @@ def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
 def _note_given_up(rollout: Rollout, over: Collection[Turn], gone: Collection[str]) -> Rollout:
     """Return the rollout with a note of the members on which a task ends without being completed.
 
-    `over` are the master's orders that end now, and `gone` the members that have left meanwhile.
-    Without the note, these members would pass for done, because they have begun the task.
+    `over` are the turns that end now, and `gone` the members that have left meanwhile. Without the
+    note, these members would pass for done, because they have begun the task.
     """
     match rollout.kind:
         case RolloutKind.TASK:
@@ -221,9 +221,8 @@ def _handle_failure(
 ) -> Decision | None:
     """Return the master's decision about a failed node upgrade: roll back, skip or pause.
 
-    `turn` is the master's order for that upgrade. The node is skipped only if the rollout's options
-    tolerate the failure. The result is None if the rollout would have to pause, but is paused
-    already.
+    The node is skipped only if the rollout's options tolerate the failure. The result is None if
+    the rollout would have to pause, but is paused already.
     """
     record, member = snapshot.record, snapshot.members[turn.node]
     why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
@@ -328,10 +327,7 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
 
 
 def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
-    """Return the decision to begin a rollout's next stage, or to pause for approval; or None.
-
-    A stage is a number or percentage of members after which the rollout waits.
-    """
+    """Return the decision to begin a rollout's next stage, or to pause for approval; or None."""
     stage, record = completed_stage(snapshot, rollout), snapshot.record
     # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):

@@ -62,8 +62,8 @@ def installs_version(turn: Turn, member: Member | None) -> Version | None:
 def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
     """True if a step of a node upgrade failed or has no known result, and needs an operator.
 
-    `progress` is what the member has reported, and `turn` is the master's order for the upgrade.
-    The result is false once an operator has asked for a retry, or the upgrade was given up.
+    `progress` is what the member has reported. The result is false once an operator has asked for a
+    retry, or the upgrade was given up.
     """
     if progress is None or progress.state not in _STOPPED:
         return False
@@ -81,7 +81,7 @@ def drain_waits(progress: TurnProgress) -> bool:
 def is_over(member: Member | None, turn: Turn) -> bool:
     """True if a node upgrade has ended, or its member has left the cluster.
 
-    `turn` is the master's order for that upgrade. `member` is None if it has left.
+    In the latter case, `member` is None.
     """
     progress = turn_progress(member, turn)
     return member is None or (progress is not None and progress.is_over)
@@ -90,8 +90,8 @@ def is_over(member: Member | None, turn: Turn) -> bool:
 def goes_down(member: Member | None, turn: Turn) -> bool:
     """True while the member is down for its upgrade, or may still go down.
 
-    `turn` is the master's order for that upgrade. The result is false once the member is returning
-    to service, and if it has left the cluster (`member` is None).
+    The result is false once the member is returning to service, and if it has left the cluster
+    (`member` is None).
     """
     progress = turn_progress(member, turn)
     return member is not None and (
