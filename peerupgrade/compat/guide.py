@@ -85,8 +85,12 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "data-in-other-places": ("in-an-sql-database", "when-containers-start"),
     },
     "sql": {
-        "write-the-revisions": ("the-revisions",),
-        "use-them-in-the-program": ("the-program",),
+        "write-the-revisions-by-hand": (
+            "the-revisions",
+            "write-the-revisions",
+            "the-program",
+            "use-them-in-the-program",
+        ),
         "how-the-database-is-protected": ("what-protects-the-database",),
     },
     "store": {

@@ -91,6 +91,7 @@ class Schema:
                     str(version), name=database.hook_name(CONTRACT), last=True
                 )
                 register(partial(database.contract, contractions))
+        internals_of(node).before_start.append(database.fill_columns)
         node.on_acting(database.switch)
         internals_of(node).application.databases.append(database)
 

@@ -303,6 +303,12 @@ def _no_steps_if_ahead(
                 names = ", ".join(unknown)
                 log.info("A later release has expanded the database (%s): nothing to do", names)
                 return []
+            if unknown and connection is not None and Ledger.read(connection).phases:
+                log.warning(
+                    "The database has revisions that this release lacks (%s). To give them up, run"
+                    " `alembic downgrade` from the branch or release that has them.",
+                    ", ".join(unknown),
+                )
         raise
 
 

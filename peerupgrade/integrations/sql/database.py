@@ -10,6 +10,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from hashlib import sha256
 from typing import TypeVar
 
@@ -47,6 +48,7 @@ _T = TypeVar("_T")
 
 _ANSWER_S = 10.0
 _ATTEMPTS = 5
+_FILLING = "Adding and filling new columns before this release serves."
 
 
 class SqlDatabase:
@@ -86,6 +88,20 @@ class SqlDatabase:
         return await self._connected(self._history.state)
 
     # --- before the program uses a version --------------------------------------------------------
+
+    async def fill_columns(self) -> None:
+        """Fill replaced columns before the node joins, for a program that awaits only `start`."""
+        replacing = [one for one in self._history.revisions if one.footprint.uses_helpers]
+        if not replacing or self._node.settings.standalone:
+            return
+        with suppress(SQLAlchemyError, TimeoutError):  # `prepare` tries again, and reports it
+            async with asyncio.timeout(_ANSWER_S):
+                state = await self._state()
+            missing = list(filter(state.lacks, replacing))
+            if missing or work.unfilled(state.ledger, state.applied):
+                await in_thread(self._fence().create, self._engine)
+                _log.warning(_FILLING)
+                await self._expand(missing, self._fence())
 
     async def prepare(self, acting: Version | None) -> None:
         """Give the database what this process needs to serve."""
@@ -163,7 +179,7 @@ class SqlDatabase:
             if revision.version in used or revision.footprint.uses_helpers
         ]
         if missing or work.unfilled(state.ledger, state.applied):
-            _log.warning("%s: Adding and filling new columns first.", self._node.settings.name)
+            _log.warning(_FILLING)
             await self._expand(missing, fence)
             state = await self._state()
         for backfill in sorted(backfills, key=lambda one: one.version):

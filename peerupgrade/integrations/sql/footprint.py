@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from peerupgrade.reading import bounded
+
 if TYPE_CHECKING:
     from alembic.script import Script
 
@@ -95,7 +97,7 @@ class Footprint:
 def footprint_of(script: Script) -> Footprint:
     """Return what a revision's `upgrade` does, as far as its source tells."""
     try:
-        tree = ast.parse(Path(script.path).read_bytes())
+        tree = ast.parse(bounded.file_bytes(Path(script.path)))
     except (OSError, SyntaxError, ValueError):  # only its bytecode is deployed
         return Footprint(is_complete=False)
     return _Reader(tree, vars(script.module)).footprint

@@ -96,7 +96,8 @@ class Run:
         self._resources, self._http = AsyncExitStack(), AsyncExitStack()
         self._children: Children | None = None
         self._reaper: Reaper | None = None
-        self._are_databases_prepared = False
+        self._is_awaited = self._are_databases_prepared = False
+        self._preparing = asyncio.Lock()
         self._lacks_types = False  # the cluster was last seen below the protocol level for them
 
     @property
@@ -199,6 +200,8 @@ class Run:
             driver.spawn(_register_gossip(transport, driver, started.core.config.gossip))
         if declared.role.has_own_program:
             self.stop_at_end = StopAtEnd(self.stop, declared.run_settings.stop_timeout_s)
+        if declared.application.databases:
+            driver.tasks.keep(partial(self._prepare_unasked, started))
         for callback in declared.after_start:
             callback()
 
@@ -206,19 +209,27 @@ class Run:
         """Wait until the program may serve, as `Node.wait_operating` describes."""
         declared, conditions = self._declared, started.conditions
         timeout_s = declared.run_settings.start_timeout_s or None
+        self._is_awaited = True
         await conditions.wait_operating(timeout_s, patient=patient)
         await self._prepare_databases(started)
         is_judged = self.startup or declared.application.health_checks.probing
         if declared.role.has_own_program and not is_judged:
             await conditions.wait_lone_raise()  # mutant: lone raise
 
+    async def _prepare_unasked(self, started: Started) -> None:
+        """Prepare the databases of a program that never waits for its admission."""
+        await started.waiters.until(lambda: started.core.membership.operating is not None)
+        if not self._is_awaited:
+            await self._prepare_databases(started)
+
     async def _prepare_databases(self, started: Started) -> None:
         databases = self._declared.application.databases
-        if self._are_databases_prepared:
-            return
-        for database in databases:
-            await database.prepare(started.core.membership.operating)
-        self._are_databases_prepared = True
+        async with self._preparing:
+            if self._are_databases_prepared:
+                return
+            for database in databases:
+                await database.prepare(started.core.membership.operating)
+            self._are_databases_prepared = True
         if not (self._declared.settings.observer or self._declared.settings.standalone):
             CatchingUp(started, databases)
 

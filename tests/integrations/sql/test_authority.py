@@ -272,3 +272,15 @@ async def test_a_standalone_node_contracts_only_its_own_database(shop, has_clust
     async with node:
         expected = (1, 7, None, None) if has_cluster else (1, None, 700)
         assert shop.project.sql("SELECT * FROM account") == [expected]
+
+
+async def test_a_program_that_never_waits_for_its_admission(shop):
+    shop.project.add("cents", CENTS, expand="cents")
+    node = Node(Settings(ephemeral=True, changes=["cents"], bake_s=5), connect=shop.cluster.connect)
+    shop.release(node)
+    await node.start()
+    try:
+        assert shop.project.sql("SELECT cents FROM account") == [(700,)]
+        assert "euros" not in await shop.columns_after(20)
+    finally:
+        await node.stop()

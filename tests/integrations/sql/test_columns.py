@@ -63,10 +63,11 @@ def test_each_release_reads_what_the_other_writes(project):
 
 
 @both
-def test_filling_leaves_the_old_values_as_they_are(project):
+def test_filling_leaves_the_old_values_as_they_are(project, caplog):
     project.begin()
     change(project, "replace_column('account', 'euros', 'odd', up='euros % 2', down='odd')")
     assert project.sql("SELECT euros, odd FROM account") == [(7, 1)]
+    assert "does not restore 1 of 1 values" in caplog.text
 
 
 @both
@@ -229,3 +230,41 @@ def test_the_recipe_of_the_guide(project, monkeypatch):
     module["node"].start_in_thread()
     module["node"].stop_thread()
     assert project.sql("SELECT * FROM account") == [(1, None, 700)]
+
+
+@postgresql
+def test_the_drop_finds_the_table_that_the_search_path_had_chosen(project):
+    project.begin(
+        "integer",
+        "CREATE SCHEMA tenant",
+        "CREATE TABLE tenant.account (LIKE account INCLUDING ALL)",
+    )
+    change(project, "SET search_path TO tenant, public", RENAME)
+    finish(project)
+    assert project.columns() == {"euros", "fax"}
+    with pytest.raises(DBAPIError):
+        project.sql("SELECT euros FROM tenant.account")
+
+
+def test_a_row_that_a_trigger_protects_is_not_lost(project):
+    project.begin(
+        "integer", "CREATE TRIGGER locked BEFORE UPDATE ON account BEGIN SELECT RAISE(IGNORE); END"
+    )
+    for step in (lambda: change(project, RENAME), lambda: finish(project)):
+        with pytest.raises(ConfigError, match="prevents the update for the key 1"):
+            step()
+    assert "euros" in project.columns()
+
+
+@postgresql
+def test_a_value_that_cannot_be_converted_leaves_no_trigger(project):
+    project.begin("integer", "CREATE TYPE kind AS ENUM ('a')", "UPDATE account SET fax = 'b'")
+    with pytest.raises(DBAPIError, match="invalid input value"):
+        change(
+            project,
+            "replace_column('account', 'fax', 'k', sa.Enum(name='kind'), up='fax::kind', down='k')",
+        )
+    assert project.columns() == {"euros", "fax"}
+    project.sql("UPDATE account SET fax = 'a'")
+    project.upgrade()
+    assert project.sql("SELECT k FROM account") == [("a",)]

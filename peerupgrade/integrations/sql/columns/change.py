@@ -34,6 +34,7 @@ class Column(msgspec.Struct, frozen=True):
     default: str | None = None
     indexes: tuple[Index, ...] = ()
     key: tuple[str, ...] = ()  # the columns that identify a row of its table
+    schema: str | None = None  # where the table was found; later steps have another search path
 
 
 class ColumnChange(msgspec.Struct, frozen=True):
@@ -103,7 +104,8 @@ class Statements(ABC):
 
     def qualified(self, name: str) -> str:
         """Quote the name of an object in the table's schema."""
-        return ".".join(map(quoted, filter(None, (self.change.schema, name))))
+        schema = self.change.before.schema or self.change.schema
+        return ".".join(map(quoted, filter(None, (schema, name))))
 
     def run(self, sql: str) -> sa.CursorResult[Any]:
         """Run a statement in which no character marks a parameter."""
@@ -124,6 +126,10 @@ class Statements(ABC):
     def fill(self, update: Callable[[], int]) -> int:
         """Run the statement that fills one batch, and return its number of rows."""
         return self.briefly(update)
+
+    def as_stored(self, value: str, _type: str) -> str:
+        """Return an expression for a value as a column of some type would keep it."""
+        return f"({value})"
 
     def restore_triggers(self) -> None:  # noqa: B027 - most databases need nothing
         """Create the triggers again if a later operation has copied the table without them."""

@@ -151,6 +151,7 @@ def _begin(expansion: Expansion, connection: sa.Connection, change: ColumnChange
     _check_others(Ledger.read(connection), change)
     work.note(connection, revision, change)
     if change.new:
+        work.try_on_sample(sql)
         sql.expand()
         # A mistake in the SQL must show now, and not in a request or in the contraction.
         values = ((sql.new, change.up), (sql.old, change.down), (sql.new, change.default or "NULL"))
@@ -170,7 +171,8 @@ def _check_others(known: Ledger, change: ColumnChange) -> None:
         is_same_table = other.old_name.table == change.old_name.table
         if is_same_table and (_uses(change, other) or _uses(other, change)):
             raise change.refusal(
-                f"revision {revision} is still changing {other.old_name}",
+                f"revision {revision} is still changing {other.old_name}, and the two changes share"
+                " a column or an index",
                 "make this change after the cluster has dropped that column",
             )
 

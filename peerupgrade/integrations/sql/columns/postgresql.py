@@ -27,6 +27,7 @@ _COLUMN = """
     SELECT attnum, attnotnull, format_type(atttypid, atttypmod) || CASE
             WHEN attcollation = typcollation THEN ''
             ELSE ' COLLATE ' || attcollation::regcollation::text END AS type,
+        (SELECT nspname::text FROM pg_namespace WHERE oid = relnamespace) AS schema,
         pg_get_expr(adbin, adrelid) AS default_sql,
         quote_literal(col_description(attrelid, attnum)) AS comment,
         CASE WHEN attgenerated <> '' OR attidentity <> '' THEN 'it is a generated column'
@@ -88,7 +89,9 @@ class PostgreSQL(Statements):
         """Return the old column, or raise `ConfigError` for something that would be lost."""
         change, found, indexes = self.change, self._ask(_COLUMN), self._ask(_PLAIN_INDEXES)
         if not found:
-            raise change.refusal("there is no such column", "check the names")
+            raise change.refusal(
+                "there is no such column", "check the names; a schema is given as schema="
+            )
         column, carried = found[0], {index.id for index in indexes}
         if column.obstacle and change.new:
             raise change.refusal(column.obstacle)
@@ -101,7 +104,7 @@ class PostgreSQL(Statements):
         users += [f"trigger {name}" for name, code in self._ask(_TRIGGERS) if word.search(code)]
         if users:
             raise change.refusal(f"it is used by {' and '.join(users)}")
-        key = sa.inspect(self.connection).get_pk_constraint(change.table, change.schema)
+        key = sa.inspect(self.connection).get_pk_constraint(change.table, column.schema)
         plain = (
             Index(index.relname, tuple(index.columns), index.indisunique, index.is_constraint)
             for index in indexes
@@ -112,6 +115,7 @@ class PostgreSQL(Statements):
             column.default_sql,
             tuple(plain),
             tuple(key["constrained_columns"]),
+            column.schema,
         )
 
     def briefly(self, work: Callable[[], _T]) -> _T:
@@ -181,6 +185,10 @@ class PostgreSQL(Statements):
             return rows
 
         return self.briefly(without_trigger)
+
+    def as_stored(self, value: str, _type: str) -> str:
+        """Return an expression for a value as a column of some type would keep it."""
+        return f"CAST(({value}) AS {_type.partition(' COLLATE ')[0]})"
 
     def finish(self) -> None:
         """Give the filled column its constraints and indexes."""

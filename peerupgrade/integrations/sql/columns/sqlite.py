@@ -50,7 +50,7 @@ class SQLite(Statements):
             is_constraint = number >= len(columns)
             about = re.split(r"(?i)\bREFERENCES\b", code[0 if is_constraint else _start(clause) :])
             if clause and (number == old.cid or _has_word(about[0], change.old)):
-                raise change.refusal(f"its table has {' '.join(sql[part].split())}")
+                raise change.refusal(f"its table declares `{' '.join(sql[part].split())}`")
         indexes = tuple(self._plain_indexes())
         carried = {index.name for index in indexes}
         others = "SELECT type, name, sql FROM sqlite_master WHERE type <> 'table' AND sql NOT NULL"

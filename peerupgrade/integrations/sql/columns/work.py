@@ -50,7 +50,7 @@ def note(
     connection: sa.Connection, revision: str, change: ColumnChange, kind: Note = Note.COLUMN
 ) -> None:
     """Record the state of a change."""
-    value = msgspec.json.encode(change).decode()
+    value = msgspec.json.encode(change, enc_hook=str.__str__).decode()  # for subclasses of str
     ledger.write(connection, kind, revision, value, str(change.old_name))
 
 
@@ -74,6 +74,20 @@ def unfilled(known: Ledger, revisions: Iterable[str]) -> list[tuple[str, ColumnC
     return [(revision, change) for revision, change in changes if not change.is_filled]
 
 
+def try_on_sample(sql: Statements) -> None:
+    """Convert some rows there and back, and warn of a value that changes on the way."""
+    change = sql.change
+    up, down = sql.as_stored(change.up, change.type), sql.as_stored(change.down, change.before.type)
+    sample = f"SELECT *, {up} AS {sql.new} FROM {sql.table} LIMIT {_BATCH_ROWS}"
+    pairs = sql.run(f"SELECT {sql.old}, {down} FROM ({sample}) AS {quoted(change.table)}").all()
+    if changed := sum(old != back for old, back in map(tuple, pairs)):
+        log.warning(
+            "`down` does not restore %d of %d values of %s, so the previous release would read"
+            " other values than this one writes. If that is not meant, run `alembic downgrade`.",
+            *(changed, len(pairs), change.old_name),
+        )
+
+
 def may_commit(context: MigrationContext) -> bool:
     """Return False if the transaction is not Alembic's, but was begun by its caller."""
     return not getattr(context, "_in_external_transaction", True)
@@ -94,7 +108,14 @@ def fill_all(
     with context.autocommit_block() if commits else nullcontext():
         for revision, change in changes:
             sql = statements(connection, change, commits=commits)
-            fill(sql, pause)
+            try:
+                fill(sql, pause)
+            except sa.exc.DBAPIError as error:
+                error.add_note(
+                    f"{change.new_name} is not filled, and its triggers stay. Correct the data and"
+                    " try again; or run `alembic downgrade` before you edit the revision."
+                )
+                raise
             sql.briefly(partial(note, connection, revision, replace(change, is_filled=True)))
 
 
@@ -113,13 +134,22 @@ def fill(sql: Statements, pause: Callable[[float], object] = time.sleep) -> None
             log.info("Filling %s: %d rows so far", change.new_name, rows)
             reported_s = began_s
     sql.fill(partial(_update, sql, (), ()))  # a row whose key was changed may have been passed over
-    empty = f"SELECT {listed(change.before.key)} FROM {sql.table} WHERE {sql.new} IS NULL LIMIT 1"
-    if change.before.is_required and (key := sql.run(empty).first()):
-        raise change.refusal(
-            f"it is NOT NULL, but `up` gives NULL for the key {', '.join(map(str, key))}",
-            "correct the row; or undo the revision with `alembic downgrade`, and correct `up`",
-        )
+    _check_filled(sql)
     sql.finish()
+
+
+def _check_filled(sql: Statements) -> None:
+    change = sql.change
+    empty = f"SELECT {listed(change.before.key)} FROM {sql.table} WHERE {sql.new} IS NULL"
+    faults = {f" AND ({change.up}) IS NOT NULL": "a trigger or a rule prevents the update"}
+    if change.before.is_required:
+        faults[""] = "it is NOT NULL, but `up` gives NULL"
+    for condition, fault in faults.items():
+        if key := sql.run(f"{empty}{condition} LIMIT 1").first():
+            raise change.refusal(
+                f"{fault} for the key {', '.join(map(str, key))}",
+                "correct that and try again; to edit the revision, first run `alembic downgrade`",
+            )
 
 
 def _range(
