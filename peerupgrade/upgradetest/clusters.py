@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 
 from redis.asyncio import Redis
@@ -30,6 +31,8 @@ class Clusters:
     async def _read(self) -> list[tuple[Visitor, FormedSnapshot]]:
         async with Redis.from_url(self._store, decode_responses=True) as redis:
             keys = await redis.keys(Keys("*").record)
+        if (task := asyncio.current_task()) and task.cancelling():  # redis-py can swallow that
+            raise asyncio.CancelledError
         for name in {str(key).partition("{")[2].partition("}")[0] for key in keys} - {
             *self._visitors
         }:

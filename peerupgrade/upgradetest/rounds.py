@@ -27,7 +27,7 @@ class Rounds:
         self._site, self.requests = site, 0
         self.notes: list[str] = []
         self._usual: set[tuple[str, str, int]] = set()
-        self._are_tracebacks_known = False
+        self._are_tracebacks_known = self._do_jobs_fail = False
 
     async def run(self, situation: str, *releases: str, is_first_stage: bool = False) -> None:
         """Run the check, and give its requests to the servers of `releases` in turn.
@@ -53,15 +53,24 @@ class Rounds:
                 "Let the check use {url}, the address in front of both releases, in every run.",
                 {check.name: check.output()},
             )
-        if errors or site.problem(check):
+        # A queue's worker survives a job that fails, and the check need not wait for that job.
+        workers = (one for many in site.workers.values() for one in many)
+        failing = [one for one in workers if one.has_traceback(printed[one])]
+        self._do_jobs_fail |= is_first_stage and bool(failing)
+        job = f"{failing[0].name} printed a traceback" if failing and not self._do_jobs_fail else ""
+        if errors or job or site.problem(check):
             await asyncio.sleep(_LAST_WORDS_S)
             refused = [exchange for exchange in unusual if not 0 < exchange.status < 400]
             culprit = next(iter(errors or refused or exchanges[-1:]), None)
-            reason = site.problem() or (_answered(errors[0]) if errors else site.problem(check))
+            reason = site.problem() or (
+                _answered(errors[0]) if errors else job or site.problem(check)
+            )
             error = StageError(f"{situation}, {reason}", _output(check, culprit, printed))
             error.failure.requests = _leading_to(culprit, exchanges)
             await check.stop()
             raise error
+        if is_first_stage and {exchange.status for exchange in exchanges} == {404}:
+            self.notes = ["Every answer had the status 404, so the check may test nothing."]
         for process, start in printed.items():
             if process.has_traceback(start) and not self._are_tracebacks_known:
                 self._are_tracebacks_known = True

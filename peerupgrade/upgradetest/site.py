@@ -162,12 +162,10 @@ class Site:
 
     async def start_server(self, release: str) -> None:
         """Start a release's server, and wait until it answers."""
-        self.tell(f"starting the {release} server")
         server = await self._start(f"the {release} server", self.plan.run, release)
-        self.servers[release], limit_s = (
-            server,
-            max(self.plan.timeout_s * _START_SHARE, min(self.plan.timeout_s, 60)),
-        )
+        self.tell(f"waiting for the {release} server to listen on {{port}}, at {server.address}")
+        self.servers[release], timeout_s = server, self.plan.timeout_s
+        limit_s = min(timeout_s, max(timeout_s * _START_SHARE, 60))
         try:
             with self._waiting_for_application():
                 async with asyncio.timeout(limit_s):
@@ -176,7 +174,7 @@ class Site:
                         await asyncio.sleep(POLL_S)
         except TimeoutError:
             raise StageError(
-                f"{server.name} did not answer at {server.address}{self.plan.ready} within"
+                f"{server.name} was not ready at {server.address}{self.plan.ready} within"
                 f" {limit_s:g} s; it must listen on {{port}} or $PORT",
                 {server.name: server.output()},
             ) from None

@@ -13,12 +13,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from itertools import takewhile
+from itertools import product, takewhile
 
 from peerupgrade.core.data.contractions import HAS_DELAY
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.reasons.member_reasons import contraction_due, contraction_stuck
-from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.upgradetest.plan import Plan
 from peerupgrade.upgradetest.releases import private_databases
 from peerupgrade.upgradetest.result import (
@@ -30,14 +29,15 @@ from peerupgrade.upgradetest.result import (
 )
 from peerupgrade.upgradetest.rounds import Rounds
 from peerupgrade.upgradetest.site import NEW, OLD, POLL_S, Site, open_site
+from peerupgrade.wording.sentences import counted
 
 # The name of each stage, with the usual remedy for a failure in it.
 _STAGES = {
     "old release alone": "Let the check use only what both releases offer, and make it"
     " repeatable, for example with new names each time.",
     "old release, new one prepared": "The old release must work with the new schema. Only add in"
-    " this deploy, give a required column a default, and drop or rename in a contraction: see"
-    " `peerupgrade guide sql`.",
+    " this deploy, give a required column a default in the database (Django: db_default), and drop"
+    " or rename afterwards: see `peerupgrade guide sql` or `peerupgrade guide django`.",
     "both releases": "Each release must understand what the other one writes, queues or links to."
     " Let the new release accept both forms, and keep old jobs and files. Let it write the new form"
     " only behind a gate, or from the next deploy on.",
@@ -48,8 +48,9 @@ _STAGES = {
     "new release, upgrade complete": "Look at the code behind the new gates, and at the migrations"
     " and contractions. In production, this would show only when a rollback is refused.",
 }
-# With single turns alone, a request would never meet the other release's work of two requests ago.
-_TURNS = ((OLD, NEW), (NEW, OLD), (OLD, OLD, NEW, NEW), (NEW, NEW, OLD, OLD))
+# The releases take turns after this many requests. Two requests that are less than 32 apart then go
+# to different releases in some round. With single turns, the first and the third never would.
+_TURN_LENGTHS = (1, 2, 4, 8, 16)
 _STUCK_S = 10.0  # a killed master is replaced within this time
 _REPORT_S = 1.0
 
@@ -109,7 +110,8 @@ class _Test:
         if isinstance(error, NotTestedError):
             conclude("not_tested", "The upgrade was not tested.", error, error.remedy)
         elif stage.number == 1:
-            remedy = remedy if stage.requests else "Correct the command, or add --install."
+            is_of_check = stage.requests and not self._site.problem()
+            remedy = remedy if is_of_check else "Correct the command, or add --install."
             conclude(
                 "release_fails", "The old release fails alone, before any upgrade.", error, remedy
             )
@@ -168,9 +170,12 @@ class _Test:
 
     async def _both(self) -> None:
         await self._site.start_server(NEW)
-        for turns in _TURNS:
+        requests = max(2, self._result.stages[1].requests)
+        lengths = [length for length in _TURN_LENGTHS if length < requests]
+        for length, (first, second) in product(lengths, ((OLD, NEW), (NEW, OLD))):
             await self._clusters.hold()  # only the new release may have a node
-            await self._rounds.run(f"with requests in the order {'-'.join(turns)}", *turns)
+            situation = f"with turns of {counted(length, 'request')} and the {first} release first"
+            await self._rounds.run(situation, *[first] * length, *[second] * length)
         if self._site.plan.workers:
             await self._rounds.run("with the new server and old workers", NEW)
             await self._site.start_workers(NEW)
@@ -220,12 +225,17 @@ class _Test:
         async def are_over() -> bool:
             return all(HAS_DELAY in evidence for evidence in await waiting())
 
-        # A member reports a waiting contraction only after it has asked its database.
-        await finishes_within(self._wait("contractions", waiting), _REPORT_S)
+        async def await_report(limit_s: float) -> None:
+            """A member reports a waiting contraction only after it has asked its database."""
+            until_s = time.monotonic() + limit_s
+            while time.monotonic() < until_s and not await waiting():  # noqa: ASYNC110
+                await asyncio.sleep(3 * POLL_S)
+
+        await await_report(_REPORT_S)
         if not await are_over():
             self._site.variables["PEERUPGRADE_BAKE_S"] = "1"
             await self._restart(NEW)
-            await finishes_within(self._wait("contractions", waiting), _STUCK_S / 2)
+            await await_report(_STUCK_S / 2)
             is_soon = all(one.bake_ms <= 1000 * _STUCK_S for one in await self._clusters.members())
             if is_soon or any(blocker.is_urgent for blocker in await self._clusters.blockers()):
                 await self._wait("a contraction", are_over)

@@ -127,6 +127,23 @@ def test_what_says_nothing_about_the_upgrade(tmp_path, words, verdict, reason):
     assert reason in result["failure"]["reason"]
 
 
+@pytest.mark.trial
+@pytest.mark.parametrize(
+    ("name", "old", "new", "reason"),
+    [
+        ("ChangedUnit", 'get("write/7")', 'get("write/7"), *map(get, ["read"] * 3)', "turns of 4"),
+        ("RemovedJob", "getattr(self, job)(*arguments)", "IN_THREAD", "printed a traceback"),
+    ],
+)
+def test_a_distant_read_and_a_job_whose_worker_survives(tmp_path, name, old, new, reason):
+    kit = repository(tmp_path, name, "broken") / "kit.py"
+    in_thread = "__import__('threading').Thread(target=lambda: getattr(self, job)()).start()"
+    kit.write_text(kit.read_text().replace(old, new.replace("IN_THREAD", in_thread)))
+    status, result = result_of(kit.parent)
+    assert status == 5
+    assert reason in result["failure"]["reason"]
+
+
 def test_ctrl_c_leaves_no_process_and_no_file(tmp_path):
     directory, temporary = repository(tmp_path, "Items", "corrected"), tmp_path / "temporary"
     temporary.mkdir()
