@@ -122,7 +122,7 @@ class Cluster:
         """Stop a node gracefully. It stays a member of the cluster unless `leave` is true."""
         self.programs.pop(name)
         try:
-            await self._exits.pop(name).aclose()
+            await self._exits.pop(name, AsyncExitStack()).aclose()
         finally:
             await self.nodes.pop(name).stop(leave=leave)
 
@@ -130,7 +130,7 @@ class Cluster:
         """Kill a node, so that it cannot tell the cluster. Its disk remains."""
         self.programs.pop(name)
         await self.nodes.pop(name).kill()
-        await self._exits.pop(name).aclose()
+        await self._exits.pop(name, AsyncExitStack()).aclose()
 
     async def stop_all(self) -> None:
         """End all nodes."""

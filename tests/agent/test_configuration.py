@@ -266,8 +266,8 @@ def test_the_reference_is_a_file_with_every_setting_at_its_default(run):
     assert {name: value or "" for name, value in settings.items()} == defaults
 
 
-# These contradict on_stop, run and version_list.
-OF_CONTAINERS = ("ephemeral", "observer", "changes")
+# These contradict on_stop, run and version_list; and no agent is standalone.
+OF_CONTAINERS = ("ephemeral", "observer", "changes", "standalone")
 
 
 def test_an_ephemeral_agent_needs_no_name_and_runs_no_program(run, started, monkeypatch):

@@ -80,7 +80,7 @@ def test_the_manual_page_has_every_command_and_option():
     for command in COMMANDS:
         assert f'.SS "peerupgrade {command.words}"\n' in text
     assert ".B \\-\\-lease\\-s SECONDS\n" in text
-    assert text.count("\n.B \\-\\-output") == 2  # gates, and once for all others
+    assert text.count("\n.B \\-\\-output") == 4  # three commands that test, and once for all others
 
 
 @pytest.mark.skipif(shutil.which("groff") is None, reason="groff is not installed")

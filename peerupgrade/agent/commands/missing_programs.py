@@ -130,7 +130,7 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
             hint = f"only shells know it: use sh -c '{argv[0]} ...'"
         else:
             hint = "install it, or give its whole path: it is not in the PATH of the agent"
-        return Lack(f"{argv[0]}, which is missing or not executable", hint)
+        return Lack(f"{masked(argv[0])}, which is missing or not executable", masked(hint))
     name = Path(program).name
     if name == "env" or name in _STARTERS:
         behind = _behind_env(argv[1:]) if name == "env" else _without(_OPTION, argv[1:])
