@@ -10,7 +10,6 @@ The relay is a thread without asyncio, whose timers are accurate only to a milli
 from __future__ import annotations
 
 import heapq
-import select
 import selectors
 import socket
 import threading
@@ -23,6 +22,7 @@ from urllib.parse import urlsplit
 
 _HOST = "127.0.0.1"
 _CHUNK_BYTES = 65536
+_EPOLL_STEP_S = 0.001
 _IDLE_S = 0.05  # between two checks whether the relay should end
 
 
@@ -40,8 +40,10 @@ class _Relay:
     def run(self) -> None:
         while not self.is_ending:
             wait_s = self._held[0][0] - time.monotonic() if self._held else _IDLE_S
-            select.select([self._selector], [], [], max(0.0, wait_s))  # epoll would round it up
-            for key, _ in self._selector.select(0):
+            # epoll rounds up to a millisecond, and select fails with over a thousand open files.
+            if 0 < wait_s <= _EPOLL_STEP_S:
+                time.sleep(min(wait_s, _EPOLL_STEP_S / 10))
+            for key, _ in self._selector.select(wait_s - _EPOLL_STEP_S):
                 if key.fileobj is self._listener:
                     self._accept()
                 else:
