@@ -189,6 +189,12 @@ def test_members_that_would_not_be_upgraded_block(changes, found):
     assert blocker_codes(planned(view)) == found
 
 
+def test_a_slot_of_a_rollout_is_named_without_the_id_that_looks_like_a_version():
+    slots = {"b": Slot("b", "rollout 1.4", 5, 1)}
+    (blocker,) = planned(snapshot(record(), member("a"), member("b"), slots=slots)).blockers
+    assert blocker.evidence.endswith("b has a slot of the rollout")
+
+
 def test_a_slot_of_another_owner_blocks():
     view = snapshot(record(), member("a"), member("b"), slots={"b": Slot("b", "bob", 5, 1)})
     (blocker,) = planned(view).blockers

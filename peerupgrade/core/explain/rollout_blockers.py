@@ -277,7 +277,7 @@ def _no_slot(
         name: service_of(record, snapshot.members[name]).value
         for name in unconfirmed_members(snapshot)
     }
-    known_down |= {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}
+    known_down |= {slot.id: f"has a slot of {slot.holder}" for slot in snapshot.slots.values()}
     down, budget = down_and_budget(snapshot, member, liveness)
     if len(down) >= budget:
         states = dict.fromkeys(liveness.unreachable, "is unreachable") | known_down

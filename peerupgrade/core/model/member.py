@@ -224,6 +224,11 @@ class Slot(Struct, frozen=True):
         """The id of the rollout that holds this slot; "" if an operator or a script holds it."""
         return rollout_of(self.by)
 
+    @property
+    def holder(self) -> str:
+        """The owner in messages, which leave out a rollout's id because it looks like a version."""
+        return "the rollout" if rollout_of(self.by) else self.by
+
 
 class Tombstone(Struct, frozen=True):
     """The store's note that a member was excluded, by whom and why.

@@ -66,4 +66,4 @@ def _reasons_for_being_down(
             reasons[name] = service.value
         elif name in liveness.unreachable or member.has_lease_ended(snapshot.now_ms):
             reasons[name] = "is unreachable"
-    return reasons | {slot.id: f"has a slot of {slot.by}" for slot in snapshot.slots.values()}
+    return reasons | {slot.id: f"has a slot of {slot.holder}" for slot in snapshot.slots.values()}
