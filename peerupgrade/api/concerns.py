@@ -24,16 +24,6 @@ _GIVEN_UP = (RolloutOutcome.ABORTED, RolloutOutcome.ROLLED_BACK)
 # An abort leaves mixed releases behind or, if every node had the new release, a hold.
 _LEFT_BEHIND = (member_reasons.older_version.code, cluster_reasons.hold.code)
 
-# Commands that the live page can run, by the words of a remedy that names them.
-_ACTIONS = {
-    "retry": "upgrade retry ",
-    "skip": "upgrade skip ",
-    "rollback": "--rollback",
-    "resume": "upgrade resume",
-    "release": "peerupgrade release",
-    "exclude": "exclude ",
-}
-
 
 def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     """Group the blockers, the most urgent group first.
@@ -85,9 +75,8 @@ def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
         in_progress=first.in_progress,
         # Older nodes do not say what is urgent.
         urgent=not first.in_progress if first.urgent is None else first.urgent,
-        actions=()
-        if first.in_progress
-        else tuple(name for name, words in _ACTIONS.items() if words in first.remedy),
+        # A button acts on every node of the group.
+        actions=tuple(name for name in first.actions if all(name in one.actions for one in group)),
     )
 
 

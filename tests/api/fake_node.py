@@ -92,7 +92,8 @@ OLDER = Blocker(
     "n2",
     NOW_MS - 2 * HOUR_MS,
     "n2 has 1.0 installed, the newest is 2.0",
-    "install 2.0 on n2, or exclude it if it is gone for good",
+    "install 2.0 on n2",
+    may_be_gone=True,
 )
 GOSSIP = GossipView(
     "n1",

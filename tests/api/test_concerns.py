@@ -1,10 +1,14 @@
 """Equal blockers are told once."""
 
+from types import SimpleNamespace
+
 import pytest
+from msgspec.structs import replace
 
 from peerupgrade.api.concerns import find_concerns, make_headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
+from peerupgrade.core.reasons import member_reasons, rollout_reasons
 
 
 def test_blockers_that_differ_only_in_a_short_name_are_combined():
@@ -64,3 +68,27 @@ def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
 def test_all_is_well_only_while_every_member_serves(node, state):
     members = [Member(name="a", state="serving"), Member(name="b", **node)]
     assert make_headline((), None, members, 100_000).state == state
+
+
+def buttons(*blockers):
+    """The actions of the last concern, as the live page gets them."""
+    sent = [Blocker.of(blocker, urgent=blocker.is_urgent) for blocker in blockers]
+    return find_concerns(sent)[-1].actions
+
+
+def test_a_spent_budget_does_not_offer_to_exclude_the_healthy_node_that_is_next():
+    waiting = rollout_reasons.budget_spent(SimpleNamespace(id="n2"), 1, ["n1 is down"], [], 0)
+    assert (waiting.subject, buttons(waiting)) == ("n2", ())
+
+
+def test_the_name_of_a_node_makes_no_button():
+    assert buttons(member_reasons.unreachable("db--rollback", 0)) == ("exclude",)
+
+
+def test_a_group_offers_only_what_suits_each_of_its_nodes():
+    gone = [
+        replace(member_reasons.unreachable(f"n{number}", 0), evidence=f"silent for {number} s")
+        for number in range(9)
+    ]
+    assert buttons(*gone) == ("exclude",)
+    assert buttons(*gone[:-1], replace(gone[-1], may_be_gone=False)) == ()

@@ -230,6 +230,7 @@ async def test_why_names_every_blocker():
             "remedy": "install 2.0 on n2, or exclude it if it is gone for good",
             "in_progress": False,
             "urgent": False,
+            "actions": ["exclude"],
         }
     ]
 

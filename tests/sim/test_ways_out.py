@@ -26,6 +26,14 @@ from tests.sim.rollouts import Rollouts, comes
 from tests.sim.scene import V
 
 WAITS = None
+BUTTONS = {  # of the live page, with the words by which a remedy advises them
+    "retry": "upgrade retry ",
+    "skip": "upgrade skip ",
+    "rollback": "--rollback",
+    "resume": "upgrade resume",
+    "release": "peerupgrade release",
+    "exclude": "exclude ",
+}
 # What is notified after the start of the rollout, with a letter for each event.
 LETTERS = {"rollout-paused": "P", "rollout-aborted": "A", "rollout-ended": "E", "raised": "R"}
 
@@ -174,6 +182,9 @@ def test_cell(kind, event, listens):
     acting = acting_listening if listens else acting
     assert (scene.serving(), scene.acting) == (serving[listens], f"{acting}.0"), scene.awaited()
     assert scene.exit_code() == code, scene.awaited()
+    for blocker in scene.blockers():
+        advised = tuple(name for name, words in BUTTONS.items() if words in blocker.remedy)
+        assert blocker.actions == (() if blocker.in_progress else advised), blocker.remedy
     start, *told = scene.notifications()
     assert start.text == KINDS[kind][1]
     events = [LETTERS[one.event] for one in told if one.event in LETTERS]

@@ -321,6 +321,7 @@ class Blocker(Response, frozen=True, kw_only=True):
         remedy: What to do about it.
         in_progress: Whether the cluster is working on it, and needs no operator.
         urgent: Whether something has gone wrong, and an operator must act.
+        actions: The commands in the remedy that the live page can run.
     """
 
     code: str = ""
@@ -331,6 +332,7 @@ class Blocker(Response, frozen=True, kw_only=True):
     remedy: str = ""
     in_progress: bool = False
     urgent: bool | None = None
+    actions: tuple[str, ...] = ()
 
 
 class Why(Freshness, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.reasons.codes import Blocker, Trait
+from peerupgrade.core.reasons.codes import Blocker, Offer, Trait
 
 _ABOUT_MEMBER = Trait.MEMBER | Trait.STOPPED_STEP
 
@@ -44,7 +44,7 @@ def _for_container(blocker: Blocker, member: Member, snapshot: Snapshot, now_ms:
         return replace(_with_late_renewal(blocker, member, now_ms), action=action, is_passing=True)
     if blocker.code.has(Trait.UNRESPONSIVE):
         action = "wait: the cluster forgets a container that is gone; if it hangs, replace it"
-        return replace(blocker, action=action, advises_waiting=True)
+        return replace(blocker, action=action, advises_waiting=True, offers=Offer.NONE)
     return blocker
 
 
@@ -63,6 +63,7 @@ def _with_ended_lease(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
         action=f"start {name} again; or, if it is gone for good: peerupgrade exclude {name}"
         " --confirm-stopped --reason gone",
         may_be_gone=False,
+        offers=Offer.EXCLUDE,
     )
 
 

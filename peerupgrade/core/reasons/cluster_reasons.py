@@ -7,7 +7,7 @@ from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Trait, reason
+from peerupgrade.core.reasons.codes import Blocker, Offer, Trait, reason
 from peerupgrade.wording.sentences import counted
 
 _SETBACKS_MAX = 3  # a bake time that has started over so often needs an operator
@@ -27,6 +27,7 @@ def hold(record: ClusterRecord) -> Blocker:
         held.at_ms,
         f"{held.by} holds the acting version: {held.reason}",
         "peerupgrade release",
+        offers=Offer.RELEASE,
     )
 
 

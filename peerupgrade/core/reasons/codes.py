@@ -32,6 +32,22 @@ class Trait(Flag):
     EXPECTED = auto()  # part of what operators have asked for; no fault unless it is overdue
 
 
+class Offer(Flag):
+    """The commands in a remedy for which the live page has a button.
+
+    `RETRY`, `SKIP` and `EXCLUDE` act on the blocker's subject, so a remedy that advises them for
+    another node must not offer them.
+    """
+
+    NONE = 0
+    RETRY = auto()
+    SKIP = auto()
+    ROLLBACK = auto()
+    RESUME = auto()
+    RELEASE = auto()
+    EXCLUDE = auto()
+
+
 class Code(str):
     """The name of a kind of blocker, which API clients read as `code`.
 
@@ -93,6 +109,7 @@ class Blocker(Struct, frozen=True, gc=False):
         may_be_gone: Whether the member may be gone for good, and can be excluded then.
         is_overdue: Whether an expected wait has lasted so long that it needs an operator.
         advises_waiting: Whether the action already tells the operator to wait first.
+        offers: The commands in `action`. Whoever replaces that text must replace these, too.
     """
 
     code: Code
@@ -104,6 +121,7 @@ class Blocker(Struct, frozen=True, gc=False):
     may_be_gone: bool = False
     is_overdue: bool = False
     advises_waiting: bool = False
+    offers: Offer = Offer.NONE
 
     @property
     def remedy(self) -> str:
@@ -112,6 +130,14 @@ class Blocker(Struct, frozen=True, gc=False):
             return self.action
         then = "; or" if ";" in self.action else ", or"
         return f"{self.action}{then} exclude it if it is gone for good"
+
+    @property
+    def actions(self) -> tuple[str, ...]:
+        """The names of the commands that the remedy offers; none while no operator is needed."""
+        if self.in_progress:
+            return ()
+        offers = self.offers | Offer.EXCLUDE if self.may_be_gone else self.offers
+        return tuple(str(offer.name).lower() for offer in offers)
 
     @property
     def in_progress(self) -> bool:

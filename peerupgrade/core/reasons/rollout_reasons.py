@@ -22,7 +22,7 @@ from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnStat
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
+from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
 from peerupgrade.wording.sentences import counted
 
 _WAIT = "no action needed"
@@ -165,6 +165,7 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
         pause.at_ms,
         f"{pause.by} paused the rollout: {pause.reason}{now}",
         "peerupgrade upgrade resume",
+        offers=Offer.RESUME,
     )
 
 
@@ -267,29 +268,37 @@ def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> 
         f"{name} has {progress.version} installed, and waits for its program, which"
         f" {health_text(health)}",
         f"{remedy}; or leave {name} out: peerupgrade upgrade skip {name}{_or_end(progress)}",
+        offers=Offer.SKIP | _rollback_offer(progress),
     )
+
+
+def _rollback_offer(progress: TurnProgress) -> Offer:
+    changes_nothing = progress.kind.keeps_version or progress.step is TurnStep.PREPARE
+    return Offer.NONE if progress.is_restoring or changes_nothing else Offer.ROLLBACK
 
 
 def _or_end(progress: TurnProgress) -> str:
     """Return the advice to abort the rollout; "" if the node is being rolled back already."""
-    if progress.is_restoring:
-        return ""
-    if progress.kind.keeps_version or progress.step is TurnStep.PREPARE:
-        return "; or give up: peerupgrade upgrade abort"
-    return "; or roll back all nodes: peerupgrade upgrade abort --rollback"
+    if _rollback_offer(progress):
+        return "; or roll back all nodes: peerupgrade upgrade abort --rollback"
+    return "" if progress.is_restoring else "; or give up: peerupgrade upgrade abort"
 
 
 def _note(progress: TurnProgress) -> str:
     return f": {progress.note}" if progress.note else ""
 
 
-def _decide(name: str, progress: TurnProgress) -> str:
+def _decide(name: str, progress: TurnProgress) -> tuple[str, Offer]:
+    """Return the choices after a step has stopped, as text and as commands."""
+    offers = Offer.RETRY | Offer.SKIP
     if progress.is_undoing:
-        return (
+        text = (
             f"peerupgrade upgrade retry {name}; or accept that its next start may run"
             f" {progress.before}: upgrade skip {name} --now"
         )
-    return f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
+        return text, offers
+    text = f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
+    return text, offers | _rollback_offer(progress)
 
 
 @reason("Wait.", Trait.MEMBER | Trait.IN_PROGRESS)
@@ -328,18 +337,28 @@ def step_manual(member: Member, progress: TurnProgress) -> Blocker:
         do = f"restart the program of {name}, and then its agent, if it has one"
     evidence = f"{name} is drained and waits for an operator: {what}"
     action = f"{do}; or: peerupgrade upgrade skip {name}"
-    return Blocker(step_manual.code, name, member.changed_at_ms, evidence, action, may_be_gone=True)
+    return Blocker(
+        step_manual.code,
+        name,
+        member.changed_at_ms,
+        evidence,
+        action,
+        may_be_gone=True,
+        offers=Offer.SKIP,
+    )
 
 
 @reason("Fix the cause, then `peerupgrade upgrade retry NODE`.", Trait.STOPPED_STEP)
 def step_failed(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade, such as install, has failed."""
-    name, decide = member.id, _decide(member.id, progress)
+    name = member.id
+    decide, offers = _decide(name, progress)
     if progress.step is TurnStep.PREPARE:
         decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
+        offers |= Offer.RESUME
     evidence = f"{shown_step(progress.step)} failed on {name}{_note(progress)}"
     action = f"fix what it reports (see `peerupgrade upgrade logs {name}`), then: {decide}"
-    return Blocker(step_failed.code, name, member.changed_at_ms, evidence, action)
+    return Blocker(step_failed.code, name, member.changed_at_ms, evidence, action, offers=offers)
 
 
 @reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP)
@@ -349,8 +368,9 @@ def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
     evidence = (
         f"{shown_step(progress.step)} was interrupted on {name}, and its result is unknown{note}"
     )
-    action = f"check {name}; then repeat the step or leave the node out: {_decide(name, progress)}"
-    return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, action)
+    decide, offers = _decide(name, progress)
+    action = f"check {name}; then repeat the step or leave the node out: {decide}"
+    return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, action, offers=offers)
 
 
 @reason("Make its program healthy.", Trait.MEMBER)
@@ -378,13 +398,16 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
         f"{name} is still drained after its upgrade{why}",
         fix,
         may_be_gone=True,
+        offers=Offer.SKIP if in_rollback else Offer.NONE,
     )
 
 
 def _down(member: Member, evidence: str) -> Blocker:
     name, since_ms = member.id, member.changed_at_ms
     action = f"start {name} again; or: peerupgrade upgrade skip {name}"
-    return Blocker(member_down.code, name, since_ms, evidence, action, may_be_gone=True)
+    return Blocker(
+        member_down.code, name, since_ms, evidence, action, may_be_gone=True, offers=Offer.SKIP
+    )
 
 
 @reason("Start it.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
@@ -410,7 +433,7 @@ def unhealthy_before(member: Member, health: Health) -> Blocker:
     skip = f"peerupgrade upgrade skip {member.id}"
     action = f"wait: if it does not recover, it is upgraded before the others; or: {skip}"
     blocker = _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
-    return replace(blocker, advises_waiting=True)
+    return replace(blocker, advises_waiting=True, offers=Offer.SKIP)
 
 
 @reason(
@@ -419,8 +442,8 @@ def unhealthy_before(member: Member, health: Health) -> Blocker:
 )
 def unhealthy_after(member: Member, health: Health, rollout: Rollout) -> Blocker:
     """A program became unhealthy after its upgrade."""
-    how, action = rollout.result_text(member.installed), f"fix it{_after_repair(member, rollout)}"
-    return _unhealthy(unhealthy_after.code, member, health, how, action)
+    how = rollout.result_text(member.installed)
+    return _with_choices(_unhealthy(unhealthy_after.code, member, health, how, "fix it"), rollout)
 
 
 def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str) -> Blocker:
@@ -443,14 +466,15 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     `why` is the text that describes the problem to operators.
     """
     assert rollout.pause is not None
-    return Blocker(
+    blocker = Blocker(
         unhealthy_after.code,
         member.id,
         rollout.pause.at_ms,
         why,
-        f"start {member.id} again{_after_repair(member, rollout)}",
+        f"start {member.id} again",
         may_be_gone=True,
     )
+    return _with_choices(blocker, rollout)
 
 
 def abort_command(rollout: Rollout) -> str:
@@ -458,9 +482,16 @@ def abort_command(rollout: Rollout) -> str:
     return "upgrade abort --rollback" if rollout.kind.can_be_rolled_back else "upgrade abort"
 
 
-def _after_repair(member: Member, rollout: Rollout) -> str:
-    resume = ", then: peerupgrade upgrade resume" if rollout.pause is not None else ""
-    return f"{resume}; or: peerupgrade upgrade skip {member.id}, or {abort_command(rollout)}"
+def _with_choices(repair: Blocker, rollout: Rollout) -> Blocker:
+    """Extend the advice to repair an upgraded member by the commands that end the wait."""
+    action, offers = repair.action, Offer.SKIP
+    if rollout.pause is not None:
+        action += ", then: peerupgrade upgrade resume"
+        offers |= Offer.RESUME
+    if rollout.kind.can_be_rolled_back:
+        offers |= Offer.ROLLBACK
+    action += f"; or: peerupgrade upgrade skip {repair.subject}, or {abort_command(rollout)}"
+    return replace(repair, action=action, offers=offers)
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
@@ -489,6 +520,7 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
         rollout.turn_ended_at_ms,
         f"{rollout.count_text(upgraded, 'node')}, and must run for a while before others get it",
         f"wait {(until_ms - now_ms) / 1000:.0f} s; or go on now: peerupgrade upgrade resume",
+        offers=Offer.RESUME,
     )
 
 
