@@ -124,6 +124,10 @@ def test_operators_wait_for_the_rollback_of_a_single_node():
     assert run_seed(62901806).problem == ""
 
 
+def test_one_primary_of_a_split_store_need_not_know_what_a_node_has_told_the_other():
+    assert run_seed(66001634).problem == ""
+
+
 def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
     def fail(*_):
         raise AssertionError("cannot be")

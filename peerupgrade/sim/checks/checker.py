@@ -425,6 +425,8 @@ class Checker:
             member = store.state.members.get(machine.name)
             if machine.node is None or machine.answers_due or member is None:
                 continue
+            if store is not (machine.link.abandoned or world.store):
+                continue  # it reports to the other primary of a split store
             membership = machine.node.membership
             start = (membership.persisted_state.token, membership.incarnation)
             if start != (member.token, member.incarnation):

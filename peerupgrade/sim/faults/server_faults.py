@@ -63,6 +63,7 @@ def split(fault: Injection) -> bool:
         old.up = False
         for machine in left_behind:
             machine.link.abandoned = None
+            world.expect_report(machine)  # what it has told the old primary is lost
             reconnect(fault, machine)
 
     fault.later(0.3, 8.0, heal)
