@@ -8,9 +8,11 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from peerupgrade.cli.look_up.guide import page
 from peerupgrade.core.messages.effects import Persist, PersistedState
+from peerupgrade.core.messages.requests import Admit, Report
 from peerupgrade.errors import ExitCode
 from peerupgrade.reference_model import invariants
 from peerupgrade.sim.campaign import Campaign, run_seeds
@@ -126,6 +128,19 @@ def test_operators_wait_for_the_rollback_of_a_single_node():
 
 def test_one_primary_of_a_split_store_need_not_know_what_a_node_has_told_the_other():
     assert run_seed(66001634).problem == ""
+
+
+def test_a_store_that_ignores_a_newly_installed_version_is_noticed(monkeypatch):
+    execute = World.execute
+
+    def keep_the_known_version(world, request, *args, **kwargs):
+        is_about_node = isinstance(request, Admit | Report)
+        if is_about_node and (known := world.store.state.members.get(request.id)):
+            request = replace(request, installed=known.installed, lowest=known.lowest)
+        return execute(world, request, *args, **kwargs)
+
+    monkeypatch.setattr(World, "execute", keep_the_known_version)
+    assert any(run_seed(seed).problem.startswith("S22") for seed in range(10))
 
 
 def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
