@@ -15,7 +15,7 @@ from importlib import resources
 import pytest
 
 from peerupgrade.adapters.redis.errors import ReplyError
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.line import Commands
 
 FOLDER = resources.files("peerupgrade.adapters.redis") / "lua"
 SOURCES = {path.name: path.read_text("utf-8") for path in FOLDER.iterdir()}
@@ -67,7 +67,7 @@ def _text(value):
 
 
 def pytest_configure():
-    run = Line.run
+    run = Commands.run
 
     async def run_and_note(line, script, *rest):
         branches, failure, reply = await run(line, _noting(script), *rest)
@@ -76,7 +76,7 @@ def pytest_configure():
             raise ReplyError(_text(failure))
         return reply
 
-    Line.run = run_and_note
+    Commands.run = run_and_note
 
 
 def never_taken():
