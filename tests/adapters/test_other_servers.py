@@ -36,6 +36,23 @@ async def test_a_proxy_without_hello_is_told_from_a_server_that_is_down(pong, er
             await link_to(f"redis://127.0.0.1:{port}", "a").connect()
 
 
+@pytest.mark.parametrize("cuts", [1, 2])
+@pytest.mark.parametrize("recovers", [False, True])
+async def test_a_connection_that_is_cut_after_ping_is_only_an_outage(cuts, recovers):
+    answers_by_connection = iter([0, *[1] * cuts])
+
+    async def serve(reader, writer):
+        answers = next(answers_by_connection, 2 if recovers else 0)
+        while await reader.read(1000) and answers:
+            writer.write(b"-NOAUTH Authentication required\r\n")
+            answers -= 1
+        writer.close()
+
+    async with answering(serve) as port:
+        with pytest.raises(UnavailableError, match="closed the connection"):
+            await link_to(f"redis://127.0.0.1:{port}", "a").connect()
+
+
 @pytest.mark.parametrize("denied", [(), ("info", "config")])
 async def test_neither_volatile_eviction_nor_secrecy_is_a_flaw(denied, tmp_path):
     extra = ["maxmemory 64mb", "maxmemory-policy volatile-lru"]

@@ -15,6 +15,7 @@ import os
 import random
 import signal
 import sys
+import traceback
 from pathlib import Path
 
 from redis.exceptions import RedisError
@@ -242,6 +243,7 @@ async def main():
     try:
         await worker.run()
     except PeerUpgradeError as error:
+        traceback.print_exc()  # into its log, because the exit code does not say which error it was
         say(error=str(error), rule=getattr(error, "rule", ""))
         worker.journal.write("suspended", reason=str(error))
         await worker.node.stop(leave=False)

@@ -16,6 +16,7 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.reading import bounded
 
 _DEAD_PEER_S = 3
+_HELLO_ATTEMPTS = 3
 _TLS_ROUND_TRIPS = 3  # one for TCP, and up to two for TLS
 
 L = TypeVar("L", bound=Line)
@@ -53,8 +54,8 @@ async def dial(
             await reply
     except BaseException as error:
         await line.aclose()
-        if isinstance(error, ConnectionResetError) and await _hangs_up_on_hello(
-            Line(line.timeout_s), url, address, names
+        if isinstance(error, ConnectionResetError) and await _lacks_hello(
+            line.timeout_s, url, address, names
         ):
             raise ConfigError(
                 f"{url} cannot be the store, because it answers PING but closes the connection on"
@@ -65,10 +66,24 @@ async def dial(
     return line
 
 
+async def _lacks_hello(
+    timeout_s: float, url: StoreUrl, address: Address | None, names: HostNames
+) -> bool:
+    """Tell a proxy that lacks HELLO from an outage.
+
+    A server that dies just after its answer to PING looks like such a proxy, but only once. The
+    verdict ends a starting node, so the same must happen on several connections in a row.
+    """
+    for _ in range(_HELLO_ATTEMPTS):
+        if not await _hangs_up_on_hello(Line(timeout_s), url, address, names):
+            return False
+    return True
+
+
 async def _hangs_up_on_hello(
     line: Line, url: StoreUrl, address: Address | None, names: HostNames
 ) -> bool:
-    """Tell a proxy that lacks HELLO from a server that is down, by one command after the other."""
+    """Return True if a new connection gets an answer to PING, and is then closed on HELLO."""
     with suppress(*CONNECTION_ERRORS):
         await _open(line, url, address, names)
         async with aclosing(line):
