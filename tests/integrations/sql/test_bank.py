@@ -4,6 +4,7 @@ import asyncio
 import random
 import shutil
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 from uuid import uuid4
 
@@ -29,6 +30,8 @@ UNDO = {
     "cents": {', "cents"': "", "cents": "euros", " / 100": "", " * 100": ""},
     "owner": {"owner": "name", "from upgrades": "#", "from peerupgrade": "#", "app.add_mi": "#"},
 }
+# What the guide asks for if Alembic is too old to load plugins.
+SETUP = "from peerupgrade.integrations.alembic_commands import setup\nsetup()\n"
 CHECK = """
 import sys, uuid, httpx2
 url = f"{sys.argv[1]}/accounts"
@@ -43,6 +46,9 @@ def releases(tmp_path, project, monkeypatch):
     """The directories of the four releases, oldest first."""
     monkeypatch.setenv("DATABASE_URL", project.url)
     made = [shutil.copytree(Path(__file__).parents[2] / "examples/bank", tmp_path / "newest")]
+    if find_spec("alembic.runtime.plugins") is None:
+        env = made[0] / "migrations/env.py"
+        env.write_text(SETUP + env.read_text())
     for revision, edits in UNDO.items():
         made.insert(0, shutil.copytree(made[0], tmp_path / f"before-{revision}"))
         (made[0] / f"migrations/versions/{revision}.py").unlink()

@@ -122,7 +122,8 @@ def _running(change: ColumnChange) -> tuple[Expansion, sa.Connection]:
     if expansion is None:
         raise change.refusal(
             "the revision is no expansion, or peerupgrade's plugin for Alembic is not active",
-            'add release = "NAME" and phase = "expand" to the revision',
+            'add release = "NAME" and phase = "expand" to the revision; with an Alembic older than'
+            " 1.18, call peerupgrade.integrations.alembic_commands.setup() at the top of env.py",
         )
     if expansion.context.as_sql or expansion.context.connection is None:
         raise change.refusal("that needs a look at the table", "run this revision without --sql")
