@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
-__version__ = "0.2.0.dev3"
+__version__ = "0.2.0.dev4"
 
 __all__ = [
     "BuiltInSteps",
