@@ -549,9 +549,9 @@ class Node(OldNode):
             step: The name of the step.
             is_done: A function that tells whether the step was completed, if the process has ended
                 during it. With True the upgrade continues with the next step, with False the step
-                runs again, and with None an operator decides. By default, `install` is done if the
-                version is installed, `restart` is done if this process has started since, and
-                `verify` runs again.
+                runs again, and with None an operator decides. By default, `verify` runs again, and
+                `restart` is done if this process has started since. `install` runs again; it is
+                done if the process ends in it once more, and has had the new version both times.
 
         Raises:
             ConfigError: There is no such step, or it already has a callback.

@@ -336,6 +336,25 @@ async def test_unhealthy_before(walk, how):
     await walk.freed("rollout")
 
 
+@walks("unhealthy_beside")
+@pytest.mark.parametrize("how", ["abort --rollback", "resume", "skip b"])
+async def test_unhealthy_beside(walk, how, monkeypatch):
+    monkeypatch.setattr("peerupgrade.core.rollout.timing._RECOVERY_MS", 100)
+    program = Probed("drain")
+    await rolls(walk, "--soak", "1h", b=program, names=("a", "b", "aa"))
+    await walk.blocked("soaking", "")
+    program.ill = True
+    await walk.blocked("unhealthy_beside", "b", "upgrade resume", f"upgrade {how}")
+    await walk.command("upgrade", "change", "--soak", "0s")
+    await walk.command("upgrade", *how.split())
+    await walk.freed("unhealthy_beside", "b")
+    if how == "resume":
+        await program.reached.wait()
+        program.ill = False
+        program.fixed.set()
+    await walk.freed("rollout")
+
+
 @walks("drained")
 @pytest.mark.parametrize("gone", [False, True])
 async def test_drained_because_it_was_skipped_while_unhealthy(walk, gone):

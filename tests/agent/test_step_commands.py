@@ -84,12 +84,14 @@ async def test_a_background_process_does_not_block_its_step(tmp_path):
 
 
 @pytest.mark.parametrize(("status", "seen"), [(0, True), (1, False), (2, None)])
-async def test_a_command_may_look_whether_a_step_was_done(status, seen):
-    command = f"sh -c 'test $PEERUPGRADE_STEP = restart && exit {status}'"
-    _, look = step_commands(AgentSettings(restart_command="true", is_done_command=command))[
-        "restart"
-    ]
-    assert await look(context("restart")) is seen
+@pytest.mark.parametrize("step", ["install", "restart"])
+async def test_a_command_may_look_whether_a_step_was_done(step, status, seen):
+    command = f"sh -c 'test $PEERUPGRADE_STEP = {step} && exit {status}'"
+    settings = AgentSettings(
+        install_command="true", restart_command="true", is_done_command=command
+    )
+    _, look = step_commands(settings)[step]
+    assert await look(context(step)) is seen
 
 
 async def test_without_a_command_the_outcome_is_unknown():

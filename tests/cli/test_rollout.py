@@ -61,7 +61,7 @@ def knows(
     **changes,
 ):
     """The node's store has a rollout; n1 has the version, and it is the turn of n2."""
-    n2 = replace(n2, membership=MembershipState.AWAY, turn_progress=turn_progress)
+    n2 = replace(n2, membership=MembershipState.AWAY, turn_progress=rollout and turn_progress)
     node.knows(
         record=replace(RECORD, rollout=rollout, **changes),
         members={**MEMBERS, "n1": n1, "n2": n2},

@@ -205,8 +205,8 @@ def test_a_slot_of_another_owner_blocks():
     assert planned(view, strategy=Strategy(budget=2)).ok
 
 
-def test_no_budget_helps_against_a_slot_of_the_next_member():
-    view = snapshot(record(), member("a"), member("b"), slots={"a": Slot("a", "bob", 5, 1)})
+def test_no_budget_helps_against_a_slot_of_the_only_member_left():
+    view = snapshot(record(), member("a"), member("b", "2.0"), slots={"a": Slot("a", "bob", 5, 1)})
     for budget in (1, 2):
         (blocker,) = planned(view, strategy=Strategy(budget=budget)).blockers
         assert "peerupgrade slot return a --unused" in blocker.remedy

@@ -291,7 +291,7 @@ def test_all_members_are_rolled_back_if_one_becomes_unhealthy():
     alone = view(*shown.members.values(), rollout=replace(back, turns=()))
     assert names(pending_members(alone)) == ["b", "a"]
     assert rollout_decision(alone, NOW_MS, ()) is None
-    assert next_member(alone, NOW_MS).id == "b"  # the unhealthy one does not spend the budget
+    assert next_member(alone, NOW_MS).id == "a"  # the unhealthy one is repaired first
     ended = view(member("a"), rollout=replace(back, turns=()))
     assert rollout_decision(ended, NOW_MS, ()).record.rollout_end.cause == WORSE
 

@@ -48,7 +48,7 @@ async def test_a_step_without_a_callback_has_nothing_to_do():
     [
         ("drain", "1.0", StepOutcome.UNKNOWN),
         ("install", "1.0", StepOutcome.NOT_DONE),
-        ("install", "2.0", StepOutcome.DONE),
+        ("install", "2.0", StepOutcome.NOT_DONE),  # the version can change long before the end
         ("restart", "1.0", StepOutcome.DONE),  # this very process has started since
         ("verify", "2.0", StepOutcome.NOT_DONE),
         ("undrain", "2.0", StepOutcome.UNKNOWN),
@@ -67,8 +67,8 @@ async def test_steps_that_can_be_checked_without_a_callback(step, installed, see
 async def test_a_rollback_is_installed_only_with_the_older_version(installed, seen):
     steps = turns(installed)
     steps.register("install", lambda _: None, None)
-    back = TurnStepOrder(TurnProgress("1.2", V("1.0"), V("2.0"), TurnStep.INSTALL), check_only=True)
-    assert await steps.run(back) == (seen, "")
+    back = TurnProgress("1.2", V("1.0"), V("2.0"), TurnStep.INSTALL, repeated_attempt=1)
+    assert await steps.run(TurnStepOrder(back, check_only=True)) == (seen, "")
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,9 @@ async def test_beside_a_program_a_restart_cannot_be_checked():
     for step in ("install", "restart"):
         steps.register(step, lambda _: None, None)
     assert await steps.read() == await read()
-    assert (await steps.run(order("install", look=True)))[0] is StepOutcome.DONE
+    assert (await steps.run(order("install", look=True)))[0] is StepOutcome.NOT_DONE
+    twice = TurnProgress("1.2", V("2.0"), V("1.0"), TurnStep.INSTALL, repeated_attempt=1)
+    assert (await steps.run(TurnStepOrder(twice, check_only=True)))[0] is StepOutcome.UNKNOWN
     assert (await steps.run(order("restart", look=True)))[0] is StepOutcome.UNKNOWN
 
 

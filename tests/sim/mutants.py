@@ -7,6 +7,23 @@ from tests.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R64 back", "a rollback leaves the broken node for last", "[]"),
+    Mutant("R64 repair", "a repair waits for a dead machine", "False"),
+    Mutant("R64 doubt", "a rollout moves on while probes fail", "may_be_unhealthy(member)"),
+    Mutant("R64 checks", "a rollback forgets which node has failed its checks", "''"),
+    Mutant("R64 rejected", "the fix for an aborted release reaches its nodes last", "False"),
+    Mutant("R65", "a release that breaks the old nodes is pushed through", "frozenset()"),
+    Mutant("R65 back", "a rollback waits for a node that the release still breaks", "False"),
+    Mutant("R66", "an interrupted installation is not repeated", "True"),
+    Mutant("R66 again", "a second rollout takes half a release for installed", "False"),
+    Mutant("R46 doubt", "the version rises while an upgraded node fails its probes", "False"),
+    Mutant("turn start", "a release that does not start is not rolled back", "False"),
+    Mutant("turn maintenance", "an operator's slot stalls a rollout", "frozenset()"),
+    Mutant(
+        "wait forgotten",
+        "--wait trusts a store that has lost a turn",
+        part="_has_forgotten_upgrade",
+    ),
     Mutant("R62", "an anonymous store ignores receipts", "False"),
     Mutant("R62 time", "later writes hide a loss", "receipt.number > self.number"),
     Mutant("R62 kept", "a receipt replaces one that was never shown", "[]"),
@@ -425,12 +442,7 @@ MUTANTS = [
     Mutant(
         "R40 serve", "a rollback is over while a member does not serve yet", part="members_not_back"
     ),
-    Mutant(
-        "turn abandoned",
-        "an abandoned turn installs its version",
-        "False",
-        part="is_abandoned TurnStep",
-    ),
+    Mutant("turn abandoned", "an abandoned turn installs its version", "False"),
     Mutant(
         "turn both",
         "the version installed by an abandoned turn does not run",

@@ -12,9 +12,7 @@ from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, Turn
 
 log = logging.getLogger("peerupgrade")
 
-# Steps that need no is_done_command: the installed version shows whether an installation was
-# completed, and the other two can be repeated.
-_WITHOUT_CHECK = ("prepare", "install", "verify")
+_REPEATABLE = ("prepare", "verify")  # they change nothing that runs, so nobody is asked about them
 _DONE = {0: True, 1: False}  # exit status of is_done_command -> whether the step was done
 
 
@@ -35,7 +33,7 @@ def step_commands(settings: AgentSettings) -> TurnSteps:
             where = command_label(setting, command)
             check_placeholders(where, command, "version", others=True)
     return {
-        step: (_run_step(settings, step), None if step in _WITHOUT_CHECK else _is_done(settings))
+        step: (_run_step(settings, step), _is_done(settings, step))
         for step in STEPS
         if getattr(settings, f"{step}_command")
     }
@@ -53,7 +51,11 @@ def _run_step(settings: AgentSettings, step: str) -> RunStep:
     return run
 
 
-def _is_done(settings: AgentSettings) -> IsStepDone:
+def _is_done(settings: AgentSettings, step: str) -> IsStepDone | None:
+    """Return the check of an interrupted step; None if the node's own rule applies."""
+    if step in _REPEATABLE or (step == "install" and not settings.is_done_command):
+        return None
+
     async def is_done(context: TurnContext) -> bool | None:
         if not settings.is_done_command:
             return None

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from peerupgrade.core.model.history import HistoryKind, change_text
 from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons.codes import Blocker, Trait
 
@@ -90,12 +91,20 @@ def new_changes(
         if entry["id"] == position or (position is None and at_ms < now_ms - _RECENT_MS):
             break
         event = _event_of(entry["kind"])
+        if event not in events and _begins_rollback(entry):
+            event = _NAMES[HistoryKind.ROLLED_BACK]
         if event in events and not (earlier and _is_same_master(entry, earlier)):
             text = change_text(entry["kind"], entry["before"], entry["after"], entry["inputs"])
             unsent.append(
                 Notification(id=entry["id"], event=event, text=text, by=entry["by"], at_ms=at_ms)
             )
     return unsent[::-1]
+
+
+def _begins_rollback(entry: Mapping[str, str]) -> bool:
+    """True for the start of an automatic rollback, which the history has as an adjustment."""
+    is_adjustment = entry["kind"] == DecisionKind.ROLLOUT_ADJUSTED
+    return is_adjustment and entry["inputs"].endswith(tuple(RollbackScope))
 
 
 def _is_same_master(entry: Mapping[str, str], earlier: Mapping[str, str]) -> bool:

@@ -15,7 +15,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import Service, is_drained, is_unconfirmed, service_of
 from peerupgrade.core.model.snapshot import (
     FormedSnapshot,
@@ -33,9 +33,12 @@ from peerupgrade.core.rollout.budget import (
     slot_budget,
     unconfirmed_members,
 )
+from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
+    is_last,
     members_not_back,
+    names_in_maintenance,
     names_in_turn,
     nodes_left,
     pending_names,
@@ -100,10 +103,30 @@ def rollout_blockers(
             yield reasons.on_probation(record.probation, until_ms, now_ms)
     has_room = len(rollout.turns) < rollout_budget(snapshot)  # else the turns are the reason
     following = next_candidate(snapshot, now_ms, liveness) if has_room else None
-    if following is not None:
-        yield from _no_slot(snapshot, rollout, following, now_ms, liveness)
-        if following.id == record.master and should_hand_over(snapshot, now_ms, liveness):
-            yield _handover(snapshot, rollout, following.id, now_ms)
+    spent = list(_no_slot(snapshot, rollout, following, now_ms, liveness)) if following else []
+    yield from spent or _in_maintenance(snapshot, now_ms)
+    if following is not None and should_hand_over(snapshot, now_ms, liveness):
+        yield _handover(snapshot, rollout, following.id, now_ms)
+
+
+def _in_maintenance(snapshot: RolloutSnapshot, now_ms: int) -> Iterator[Blocker]:
+    """Yield a blocker for each member that the rollout passes over because of an operator's slot.
+
+    It needs an operator only once the rollout has nothing else to do.
+    """
+    rollout = snapshot.record.rollout
+    held = names_in_maintenance(snapshot) & pending_names(snapshot)
+    if not held or rollout.phase is RolloutPhase.ABORTED or rollout.kind is RolloutKind.PREPARATION:
+        return
+    others = map(snapshot.members.__getitem__, pending_names(snapshot) - held)
+    is_stalled = not rollout.turns and all(map(is_last, others))
+    for name in sort_naturally(held):
+        slot = snapshot.slots[name]
+        is_up = service_of(snapshot.record, snapshot.members[name]) is Service.SERVING
+        if is_stalled and is_up and now_ms >= slot.at_ms + _SLOT_IDLE_MS:
+            yield reasons.slot_not_returned(slot, is_member=True)
+        else:
+            yield reasons.in_maintenance(slot)
 
 
 def _handover(snapshot: Snapshot, rollout: Rollout, master: str, now_ms: int) -> Blocker:
@@ -163,7 +186,7 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
     ]
 
 
-def _paused(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
+def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
     """Yield the blocker that says that the rollout is paused.
 
     Nothing is yielded if the rollout is not paused, or if a member has caused the pause and has a
@@ -174,8 +197,10 @@ def _paused(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> Iterato
         return
     if pause.by in {member.id for member in _worse_now(snapshot, rollout, liveness)}:
         return
+    if rollout.phase.goes_forward and pause.by in failed_bystanders(snapshot):
+        return
     recovered = (
-        pause.by in upgraded_names(snapshot)
+        pause.by in upgraded_names(snapshot) | pending_names(snapshot)
         and is_healthy(snapshot.members[pause.by].health)
         and pause.by not in liveness.unreachable
     )
@@ -217,17 +242,21 @@ def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
             yield reasons.not_back(member)
 
 
-def _unhealthy(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
+def _unhealthy(
+    snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness
+) -> Iterator[Blocker]:
     """Yield a blocker for each unhealthy member, which says whether it was upgraded."""
     for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
             if member.id in upgraded_names(snapshot):
                 blocker = reasons.unhealthy_after(member, member.health, rollout)
+            elif member.id in failed_bystanders(snapshot):
+                blocker = reasons.unhealthy_beside(member, rollout)
             else:
-                blocker = reasons.unhealthy_before(member, member.health)
+                blocker = reasons.unhealthy_before(member, member.health, is_last=is_last(member))
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
-            is_sampling = member.health.waits_for is HealthWait.SAMPLES
+            is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)
             is_normal = is_sampling and _responds(member, liveness)
             yield reasons.sampling(blocker) if is_normal and not has_paused else blocker
 
@@ -267,11 +296,11 @@ def _no_slot(
 
     The rollout's budget (R29) is checked twice: against the members that the master counts as down,
     and against those that the store counts. Nothing is yielded if running upgrades and unhealthy
-    programs alone reach the limit, because they have blockers of their own.
+    programs alone reach the limit, because they have blockers of their own, except in a rollback.
     """
     record = snapshot.record
     down, budget = down_and_budget(snapshot, member)
-    if len(down) >= budget:
+    if len(down) >= budget and rollout.phase.is_careful:
         return
     known_down = {
         name: service_of(record, snapshot.members[name]).value
@@ -294,7 +323,7 @@ def _no_slot(
     named = [f"{name} {why[name]}" for name in sort_naturally(why)]
     idle = [  # slots of tools, for nodes that are up or have left
         slot
-        for name in sort_naturally({*why, member.id}.difference(liveness.unreachable))
+        for name in sort_naturally(why.keys() - liveness.unreachable)
         if (slot := snapshot.slots.get(name)) is not None
         and not slot.rollout_id
         and not (name in snapshot.members and is_unconfirmed(record, snapshot.members[name]))

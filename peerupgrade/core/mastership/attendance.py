@@ -12,6 +12,7 @@ from math import inf
 from peerupgrade.core.liveness.roll_call import RollCall, has_check_ins, least_pause_s
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
+from peerupgrade.core.rollout.members import names_in_maintenance
 
 _WATCHFUL_S, _AT_REST_S = 1.0, 15.0  # between two reads
 
@@ -48,14 +49,16 @@ class Attendance:
     ) -> float:
         """End the roll call if it is over, and return when the store must be read again.
 
-        `snapshot` was read at `read_s`. The result is infinite if no member checks in.
+        `snapshot` was read at `read_s`. The result is infinite if a read would show nothing new.
         """
         if self._call is not None and self.is_calling:
             answers_s = self._call.next_read_s(snapshot, liveness, read_s)
             if answers_s is not None:
                 return answers_s
             self._ended_s = now
-        if not has_check_ins(snapshot):
+        # The return of an operator's slot is not broadcast either.
+        awaits_slot = has_rollout(snapshot) and names_in_maintenance(snapshot)
+        if not (has_check_ins(snapshot) or awaits_slot):
             return inf
         is_watchful = has_rollout(snapshot) or liveness.names(Verdict.SUSPECTED)
         return read_s + max(_WATCHFUL_S if is_watchful else _AT_REST_S, least_pause_s(snapshot))

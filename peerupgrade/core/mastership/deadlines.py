@@ -7,6 +7,7 @@ from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import bake_deadlines_ms
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
+from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import failed_after_upgrade
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import (
@@ -39,6 +40,10 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         moments += [may_begin_at_ms(record, record.rollout, now_ms), bakes_until_ms(snapshot)]
         moments += [stage_ends_at_ms(snapshot), probation_ends_at_ms(record)]
         moments += [recovers_until_ms(member) for member, _ in failed_after_upgrade(snapshot)]
+        moments += [
+            recovers_until_ms(snapshot.members[name], record.rollout.turn_ended_at_ms)
+            for name in failed_bystanders(snapshot)
+        ]
     if not snapshot.verified:
         moments += [member.lease_until_ms for member in snapshot.members.values()]
     return min((moment for moment in moments if moment > now_ms), default=None)

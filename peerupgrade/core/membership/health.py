@@ -13,8 +13,9 @@ Theory of operation: there are three sources, and the worst result counts.
               again would be healthy in between.
     checks    After an upgrade, numbers must stay within bounds; see `core.rollout.judgement`.
 
-The node reports to the store when the state changes. A new message for the same state is reported
-less often, because messages may differ each time.
+The node reports to the store when the state changes, and when the probes of a healthy program begin
+or cease to fail. A new message for the same state is reported less often, because messages may
+differ each time.
 
 After the program was replaced, its health is unknown and pending probes are ignored.
 """
@@ -288,6 +289,8 @@ class Prober:
         if self.probing is not None:
             results.append((self._probe_state, self._probe_note))
         state, note = max(results, key=lambda source: WORSE[source[0]])
+        if state is HealthState.HEALTHY:
+            note = self._probe_error if self._failures else ""
         note = " ".join(note.split())[:_NOTE_CHARS_MAX]
         required = self.supervision is not None or self.probing is None or self.probing.required
         required |= self._judged[0] is not HealthState.HEALTHY
@@ -316,7 +319,8 @@ class Prober:
         """
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:
-            return health.restarts != known.restarts  # a slot may be waiting for this restart (R29)
+            # A slot may be waiting for a restart (R29), and a rollout for a successful probe (R64).
+            return health.restarts != known.restarts or bool(health.note) != bool(known.note)
         return not same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
 
 

@@ -180,6 +180,13 @@ class StepOutcome(StrEnum):
     FAILED = "failed"
     UNKNOWN = "unknown"
 
+    @classmethod
+    def of(cls, is_done: bool | None) -> StepOutcome:
+        """Return the outcome of an interrupted step; `is_done` is None if nobody can tell."""
+        if is_done is None:
+            return cls.UNKNOWN
+        return cls.DONE if is_done else cls.NOT_DONE
+
 
 class TurnStepEnded(Struct, frozen=True):
     """A step of this node's upgrade has run or was checked; `note` is its output."""

@@ -39,7 +39,8 @@ class Health(Struct, frozen=True):
     Attributes:
         state: The worst result of the program's health probes, its uptime, and the measurements
             (such as an error rate) that follow its upgrade.
-        note: Why the program is not healthy.
+        note: Why the program is not healthy. A healthy program has a note only while its latest
+            probe has failed.
         required: Whether the acting version may rise only while the program is healthy (R33).
         restarts: The number of unexpected exits since its agent was started.
     """
@@ -256,6 +257,8 @@ def health_text(health: Health) -> str:
     """Describe a program's health in words that follow its name, such as "is unhealthy: ..."."""
     restarts = f", restarted {health.restarts} times" if health.restarts > 1 else ""
     match health.state:
+        case HealthState.HEALTHY if health.note:
+            return f"has failed its latest probe: {health.note}"
         case HealthState.HEALTHY:
             return "is healthy"
         case HealthState.UNHEALTHY:

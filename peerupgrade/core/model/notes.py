@@ -8,7 +8,7 @@ on the types.
 
 from __future__ import annotations
 
-from enum import Enum, auto
+from enum import Enum, StrEnum, auto
 
 from msgspec import Struct
 
@@ -51,6 +51,13 @@ def read_failure(text: str) -> SwitchFailure | None:
         return None
     obstacle = next(obstacle for obstacle in SwitchObstacle if text.startswith(obstacle.value))
     return SwitchFailure(obstacle, text.removeprefix(obstacle.value))
+
+
+class RollbackScope(StrEnum):
+    """What an automatic rollback takes back. Each value ends the text of its history entry."""
+
+    NODE = "; it is rolled back"
+    ALL = "; all are rolled back"
 
 
 class HealthWait(Enum):

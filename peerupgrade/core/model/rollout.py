@@ -65,6 +65,8 @@ class TurnProgress(Struct, frozen=True):
         undo_began: None unless the node has begun to undo an installation whose release never
             served (R43). The value is the number of times that operators had interrupted this
             upgrade when the undoing began. Only a further interruption stops the undoing.
+        repeated_attempt: The attempt in which an interrupted installation was repeated although its
+            version was there already (R66); otherwise 0.
     """
 
     turn: str
@@ -78,6 +80,7 @@ class TurnProgress(Struct, frozen=True):
     partly_installed: Annotated[bool, levels.ANY] = False
     task: Annotated[str, levels.TASKS] = ""
     undo_began: Annotated[int | None, levels.ANY] = None
+    repeated_attempt: Annotated[int, levels.ANY] = 0
 
     @property
     def kind(self) -> TurnKind:
@@ -202,6 +205,9 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             acting version (R45). It needs protocol level 4.
         task_given_up: The members on which the task was begun, but not completed. Their own reports
             do not tell them apart from the members that are done.
+        excused: The members whose failure is not blamed on the new release (R65), because they were
+            not healthy at the first turn, or an operator has resumed in spite of them. It is None
+            until the first turn, and after a master of an older release has dropped it.
     """
 
     id: str
@@ -229,6 +235,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
     lowers_later: Annotated[bool, levels.PREPARED_DOWNGRADES] = False
     task_given_up: Annotated[tuple[str, ...], levels.ANY] = ()
+    excused: Annotated[tuple[str, ...] | None, levels.ANY] = None
 
     @cached_property
     def kind(self) -> RolloutKind:

@@ -107,8 +107,8 @@ class Strategy:
         OnUnhealthy,
         about(
             _GROUP,
-            "Reaction to an upgraded node that becomes unhealthy: pause the rollout, or roll back"
-            " that node or all nodes.",
+            "Reaction to a release that does not start, fails its verify step or becomes unhealthy:"
+            " pause the rollout, or roll back that node or all nodes.",
         ),
     ] = OnUnhealthy.PAUSE
     stages: Annotated[

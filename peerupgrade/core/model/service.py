@@ -84,11 +84,9 @@ def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
 def is_impaired(record: ClusterRecord, member: Member) -> bool:
     """True if a member has confirmed the acting version, but its program cannot be relied on.
 
-    The program is then unhealthy, not yet known to be healthy, or drained (it gets no work because
-    of an upgrade).
+    Its health is then in doubt, or it is drained.
     """
-    service = service_of(record, member)
-    return service.is_confirmed and service is not Service.SERVING
+    return service_of(record, member).is_confirmed and (is_in_doubt(member) or is_drained(member))
 
 
 def is_unhealthy(member: Member) -> bool:
@@ -99,6 +97,21 @@ def is_unhealthy(member: Member) -> bool:
 def may_be_unhealthy(member: Member) -> bool:
     """True if the program is monitored, and is not known to be healthy."""
     return program_service(member) in (Service.UNHEALTHY, Service.UNPROVEN)
+
+
+def is_in_doubt(member: Member) -> bool:
+    """True if the program is not known to be healthy, or has failed its latest probe.
+
+    It takes several failed probes to make a program unhealthy, which can be longer than a soak
+    time. A rollout must not move on meanwhile, but one failed probe changes nothing else.
+    """
+    # mutant: R64 doubt
+    return may_be_unhealthy(member) or (member.health is not None and bool(member.health.note))
+
+
+def is_broken(member: Member) -> bool:
+    """True if the program is unhealthy or gets no work, so that stopping it costs nothing."""
+    return is_unhealthy(member) or is_drained(member)
 
 
 def holds_acting_version(member: Member) -> bool:

@@ -27,6 +27,7 @@ from peerupgrade.core.reasons.member_reasons import (
 )
 from peerupgrade.core.refusals import version_message
 from peerupgrade.core.rollout.changes import with_rollout
+from peerupgrade.core.rollout.members import names_in_maintenance, pending_names
 
 # Members with one of these blockers are not upgraded.
 _NO_TURN = (rollout_reasons.member_down.code, rollout_reasons.unhealthy_before.code)
@@ -170,6 +171,9 @@ def plan_blockers(
         for blocker in rollout_blockers
         if blocker.code is rollout_reasons.budget_spent.code and not (unique or more)
     ]
+    held = names_in_maintenance(snapshot)
+    if not pending_names(begun) <= held:  # the rollout begins with the others
+        spent = [blocker for blocker in spent if blocker.subject not in held]
     return (*unique.values(), *more, *spent)
 
 

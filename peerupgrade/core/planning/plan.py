@@ -31,7 +31,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import nothing_to_do
 from peerupgrade.core.refusals import ephemeral_error
 from peerupgrade.core.rollout.commands import StartRollout, new_rollout
-from peerupgrade.core.rollout.members import takes_part
+from peerupgrade.core.rollout.members import lacks_release, takes_part
 
 ANY_VERSION = Version("0", "0")  # for an unknown lowest supported version
 
@@ -112,7 +112,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     lacking, done = list[PlannedNode](), list[PlannedNode]()
     for node in nodes:
         installed = node.member.installed
-        lacks = installed > version if is_rollback else not installed.satisfies(version)
+        lacks = installed > version if is_rollback else lacks_release(node.member, version)
         (lacking if lacks else done).append(node)
     order = [node for node in lacking if node.member.id not in skip]
 

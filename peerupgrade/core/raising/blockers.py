@@ -33,7 +33,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import holds_acting_version
+from peerupgrade.core.model.service import holds_acting_version, is_in_doubt
 from peerupgrade.core.model.snapshot import (
     Snapshot,
     is_below_acting,
@@ -166,13 +166,33 @@ def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
     """True if members have yet to confirm the acting version, or it is expected to rise soon.
 
     It is expected to rise if all members have a newer release, and neither an operator's hold, a
-    freeze nor a rollout delays that.
+    freeze nor a rollout delays that. While the store may have lost writes, nobody can tell, so the
+    result is true as well.
     """
     record = snapshot.record
     if record is None or record.acting is None:
         return False
-    is_due = has_raise_ahead(snapshot) and not any(raise_holds(record, now_ms))
-    return is_due or not record.is_settled
+    if not snapshot.verified or record.is_raising or not record.is_settled:
+        return True
+    # mutant: wait forgotten
+    is_ahead = has_raise_ahead(snapshot) or _has_forgotten_upgrade(snapshot, record)
+    return is_ahead and not any(raise_holds(record, now_ms))
+
+
+def _has_forgotten_upgrade(snapshot: Snapshot, record: ClusterRecord) -> bool:
+    """True if the store still shows a member in its turn, although the rollout is done.
+
+    The store has then lost that member's reports. It is verified without waiting for members that
+    are away, so their entries can stay outdated for longer.
+    """
+    ended = record.rollout_end
+    if ended is None or record.rollout is not None or not ended.phase.goes_forward:
+        return False
+    return not groups.names_where(snapshot, _is_away_for_turn).issubset(ended.skipped)
+
+
+def _is_away_for_turn(member: Member) -> bool:
+    return member.turn_progress is not None and member.turn_progress.is_out_of_service
 
 
 def is_migration_in_doubt(snapshot: Snapshot, now_ms: int) -> bool:
@@ -260,6 +280,9 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
     The node's checks, such as error rates, begin only after its upgrade. Once the acting version
     has risen, it would be too late to roll the node back. A member that does not serve yet is left
     out, because its release may need the higher acting version in order to serve.
+
+    An upgraded node whose health is in doubt is a blocker, too, because the rollout has yet to
+    decide whether it rolls back.
     """
     rollout = record.rollout
     if rollout is None or rollout.kind.keeps_versions:
@@ -268,6 +291,13 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
         member = snapshot.members.get(turn.node)
         if member is not None and member.membership is MembershipState.SERVING:
             yield not_judged(turn)
+    for member in groups.members_where(snapshot, is_in_doubt):
+        progress, serves = member.turn_progress, member.membership is MembershipState.SERVING
+        is_upgraded = progress is not None and progress.version == rollout.version
+        is_left_alone = member.id in rollout.skipped_set or rollout.turn_of(member.id)
+        # mutant: R46 doubt
+        if serves and is_upgraded and not (is_left_alone or _has_unhealthy_program(member)):
+            yield members.program_unhealthy(member)
 
 
 def _member_blockers(member: Member, record: FormedRecord, target: Version | None) -> list[Blocker]:

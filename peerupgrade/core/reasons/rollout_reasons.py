@@ -428,12 +428,14 @@ def not_back(member: Member) -> Blocker:
 @reason(
     "Wait: it is upgraded next. Or skip the node.", Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING
 )
-def unhealthy_before(member: Member, health: Health) -> Blocker:
+def unhealthy_before(member: Member, health: Health, *, is_last: bool = False) -> Blocker:
     """A program was unhealthy before its upgrade."""
     skip = f"peerupgrade upgrade skip {member.id}"
     action = f"wait: if it does not recover, it is upgraded before the others; or: {skip}"
+    if is_last:
+        action = f"fix it; or remove its label upgrade=last, so that it goes first; or: {skip}"
     blocker = _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
-    return replace(blocker, advises_waiting=True, offers=Offer.SKIP)
+    return replace(blocker, advises_waiting=not is_last, offers=Offer.SKIP)
 
 
 @reason(
@@ -446,6 +448,34 @@ def unhealthy_after(member: Member, health: Health, rollout: Rollout) -> Blocker
     return _with_choices(_unhealthy(unhealthy_after.code, member, health, how, "fix it"), rollout)
 
 
+def bystander_text(member: Member, rollout: Rollout) -> str:
+    """Say that a member with the old release has failed since the rollout began."""
+    note = member.health.note if member.health is not None else ""
+    return (
+        f"{member.id} still has {member.installed}, and has become unhealthy since the first node"
+        f" got {rollout.version}: {note}"
+    )
+
+
+@reason(
+    "Roll back, and look for a forgotten gate. Or resume, to upgrade the node next.",
+    Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING,
+)
+def unhealthy_beside(member: Member, rollout: Rollout) -> Blocker:
+    """A program with the old release became unhealthy beside the new one."""
+    action = (
+        f"if {rollout.version} writes or sends what {member.installed} cannot read, roll it back:"
+        " peerupgrade upgrade abort --rollback"
+    )
+    offers = Offer.ROLLBACK | Offer.SKIP
+    if rollout.pause is not None:
+        action += f"; or upgrade {member.id} next: upgrade resume"
+        offers |= Offer.RESUME
+    action += f"; or leave it out: upgrade skip {member.id}"
+    evidence, since_ms = bystander_text(member, rollout), member.health_since_ms
+    return Blocker(unhealthy_beside.code, member.id, since_ms, evidence, action, offers=offers)
+
+
 def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str) -> Blocker:
     evidence = f"{member.id} {how}, and {health_text(health)}"
     since_ms = member.health_since_ms or member.changed_at_ms
@@ -453,9 +483,10 @@ def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str
 
 
 def sampling(unhealthy: Blocker) -> Blocker:
-    """Return an upgraded member's blocker about its health, reworded as a harmless wait.
+    """Return a member's blocker about its health, reworded as a harmless wait.
 
-    It is used while values such as the error rate have not been measured often enough to judge.
+    It is used while values such as the error rate have not been measured often enough to judge,
+    and while too few probes have failed for a verdict.
     """
     return replace(unhealthy, action=_WAIT, is_passing=True)
 
@@ -584,6 +615,19 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
     )
 
 
+def in_maintenance(slot: Slot) -> Blocker:
+    """Return the blocker for a member whose turn waits until an operator returns its slot."""
+    return Blocker(
+        budget_spent.code,
+        slot.id,
+        slot.at_ms,
+        f"{slot.id} has a slot of {slot.by}, and gets its turn once that is returned",
+        f"when {slot.by} has finished: peerupgrade slot return {slot.id}; if the node was never"
+        f" down: peerupgrade slot return {slot.id} --unused; or: upgrade skip {slot.id}",
+        offers=Offer.SKIP,
+    )
+
+
 def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     """Return the blocker for a script that has not returned its slot for a node.
 
@@ -622,9 +666,8 @@ def budget_spent(
     if slots:
         give_back = f"peerupgrade slot return {slots[0]} --unused"
         remedies.append(f"return slots that are not needed: {give_back}")
-    if member.id not in slots:  # else no budget helps
-        change = f"peerupgrade upgrade change --budget {len(down) + 1}"
-        remedies.append(f"raise the --budget, in a running rollout with: {change}")
+    change = f"peerupgrade upgrade change --budget {len(down) + 1}"
+    remedies.append(f"raise the --budget, in a running rollout with: {change}")
     return Blocker(
         budget_spent.code,
         member.id,

@@ -1,4 +1,9 @@
-"""The rollout's budget: how many members may be down, and which ones count as down."""
+"""The rollout's budget: how many members may be down, and which ones count as down.
+
+Theory of operation: the budget protects working programs. The turn of a broken program is a repair,
+which costs nothing, so it does not wait for other members that are down (R64). Repairs still run
+no more than a budget at a time, because an unhealthy program may answer some of its requests.
+"""
 
 from __future__ import annotations
 
@@ -6,17 +11,20 @@ from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.service import is_unconfirmed, is_unhealthy
+from peerupgrade.core.model.service import is_broken, is_unconfirmed
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
     is_below_acting,
 )
+from peerupgrade.core.rollout.bystanders import is_old_release_down
 from peerupgrade.core.rollout.members import (
+    broken_by_rollout,
     impaired_names,
     is_rolling_back,
     names_in_turn,
     rollout_names,
+    running_turns,
     upgraded_names,
 )
 from peerupgrade.core.rollout.stages import upgrades_left
@@ -27,33 +35,53 @@ def down_and_budget(
 ) -> tuple[frozenset[str], int]:
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
-    The names are those of members that are being upgraded, are unreachable or, in most cases, have
-    an unhealthy program or a drained one. Members that have not confirmed the acting version are
-    not added, because the store counts those itself.
+    Members that have not confirmed the acting version, or have an operator's slot, are not added,
+    because the store counts those itself.
     """
     record = snapshot.record
-    rollout = record.rollout
-    down = set(names_in_turn(snapshot))
-    down |= liveness.unreachable
-    budget = rollout_budget(snapshot)
+    rollout, budget = record.rollout, rollout_budget(snapshot)
     rolls_back = is_rolling_back(rollout, member)
-    if not rolls_back and not is_unhealthy(member):  # else it is down anyway
-        down |= impaired_names(snapshot)  # mutant: health down
     if not rolls_back:
-        if is_below_acting(record, member):
-            down.discard(member.id)  # it is down anyway
         budget = min(budget, upgrades_before_review(snapshot, rollout))
-    return frozenset(down), budget
+    down = turns_in_the_way(snapshot, member, liveness)
+    if _is_repair(snapshot, member, liveness):
+        return down, budget
+    down |= liveness.unreachable
+    if rolls_back:  # the way back must not depend on programs that the rollout has never touched
+        return down | broken_by_rollout(snapshot), budget
+    down |= impaired_names(snapshot)  # mutant: health down
+    return down - {member.id} if is_below_acting(record, member) else down, budget
+
+
+def turns_in_the_way(
+    snapshot: RolloutSnapshot, member: Member, liveness: Liveness
+) -> frozenset[str]:
+    """Return the members whose turns `member` may have to wait for.
+
+    A machine that has died in its turn may have died of the release. So it delays further upgrades,
+    but no repair by a rollback.
+    """
+    if is_rolling_back(snapshot.record.rollout, member) and _is_repair(snapshot, member, liveness):
+        return running_turns(snapshot, liveness)
+    return names_in_turn(snapshot)
+
+
+def _is_repair(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
+    """True if the member's program is broken, or if its release keeps the others from working."""
+    return is_broken(member) or is_old_release_down(snapshot, liveness)  # mutant: R64 repair
 
 
 def slot_budget(snapshot: RolloutSnapshot, member: Member, liveness: Liveness = ALL_ALIVE) -> int:
     """Return the limit on down members to send with a request to take `member` down.
 
     The store enforces this limit, but does not know of all members that are down, such as
-    unreachable ones. So their number is subtracted from the rollout's own limit.
+    unreachable ones. So their number is subtracted from the rollout's own limit. For a repair, the
+    store counts too many, so those are added.
     """
     down, _ = down_and_budget(snapshot, member, liveness)
-    return rollout_budget(snapshot) - len(down - members_down_in_store(snapshot))
+    in_store = members_down_in_store(snapshot)
+    ignored = in_store - down if _is_repair(snapshot, member, liveness) else ()
+    return rollout_budget(snapshot) - len(down - in_store) + len(ignored)
 
 
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:

@@ -46,6 +46,7 @@ from peerupgrade.core.raising.repartition import ChangePartitions, change_partit
 from peerupgrade.core.reasons.rollout_reasons import abort_command, how_to_end, in_progress
 from peerupgrade.core.refusals import ephemeral_error, version_message
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
+from peerupgrade.core.rollout.bystanders import excuse, failed_bystanders
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     changes_of,
@@ -65,6 +66,7 @@ from peerupgrade.core.rollout.members import (
     changed_members,
     failed_after_upgrade,
     has_version_back,
+    lacks_release,
     nodes_left,
     passed_by_raise,
     pending_members,
@@ -162,8 +164,8 @@ class AbortRollout(Struct, frozen=True):
     Nodes that are being upgraded return to service with the version that they have.
 
     Attributes:
-        rollback: Whether to return all upgraded nodes to their previous version, the last one
-            first. This also works after an abort, and after the rollout has ended.
+        rollback: Whether to return all upgraded nodes to their previous version. This also works
+            after an abort, and after the rollout has ended.
         now: Whether to interrupt the running steps instead of waiting for their end.
     """
 
@@ -329,9 +331,7 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
         )
     require_level(snapshot, *command.strategy.needs_level())
     rollout = new_rollout(snapshot, record, command)
-    lacking = [
-        member for member in snapshot.members.values() if not member.installed.satisfies(version)
-    ]
+    lacking = [member for member in snapshot.members.values() if lacks_release(member, version)]
     if not lacking and rollout.phase.goes_forward:
         raise RefusedError(
             f"every member has {version} or newer",
@@ -594,6 +594,8 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
             rule=Rule.UNHEALTHY,
             hint=f"fix it, or: peerupgrade upgrade skip {member.id}, or {abort_command(rollout)}",
         )
+    if rollout.pause.by in (bystanders := failed_bystanders(snapshot)):
+        rollout = excuse(rollout, bystanders)  # the operator has chosen to upgrade them
     failed = failed_preparations(snapshot, rollout)
     resumed = replace(retry_preparations(rollout, failed, snapshot.now_ms), pause=None, failed=())
     if pending_members(snapshot):

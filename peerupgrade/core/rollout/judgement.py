@@ -57,8 +57,9 @@ class Judgement:
     def _turn_to_judge(self) -> str:
         """Return the id of this node's upgrade if its checks should be measured now; else "".
 
-        Checks run only if the node was upgraded successfully in the current rollout, and is
-        not being rolled back.
+        Checks run only if the node was upgraded successfully in the current rollout. They go on
+        until its rollback begins, or a node that has failed them would pass for healthy and have to
+        wait behind the others (R64).
         """
         membership, view = self.membership, self.membership.view
         if view is None or not view.verified or view.record is None:
@@ -68,8 +69,10 @@ class Judgement:
         rollout, progress = view.record.rollout, membership.disk.newest.turn_progress
         if rollout is None or progress is None or progress.state is not TurnState.ENDED:
             return ""
-        leaves = {*rollout.skipped, *rollout.rolling_back}
-        if not rollout.phase.is_careful or membership.config.id in leaves:
+        name = membership.config.id
+        if not rollout.phase.is_careful or name in rollout.rolling_back:
+            return self._turn if self._turn == progress.turn else ""  # mutant: R64 checks
+        if name in rollout.skipped:
             return ""
         has_it = membership.config.installed.satisfies(rollout.version)
         return progress.turn if has_it and is_work_of(rollout, progress) else ""

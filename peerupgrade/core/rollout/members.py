@@ -9,6 +9,7 @@ from math import inf
 from operator import attrgetter
 from typing import Any, TypeAlias
 
+from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
@@ -17,11 +18,12 @@ from peerupgrade.core.model.rollout import Rollout, TurnProgress
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import (
+    is_broken,
     is_drained,
     is_impaired,
+    is_in_doubt,
     is_unconfirmed,
     is_unhealthy,
-    may_be_unhealthy,
 )
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
@@ -142,7 +144,20 @@ def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
         return None
     if rollout.phase is RolloutPhase.ROLLING_BACK:  # in reverse order
         return member.id == record.master, upgrade_number(rollout, member)
-    return not rolls_back_alone, _rank(member, record.master, rollout.strategy)
+    # mutant: R64 rejected
+    is_suspect = has_rejected_release(record, member) and not is_last(member)
+    return not rolls_back_alone, not is_suspect, _rank(member, record.master, rollout.strategy)
+
+
+def has_rejected_release(record: RolloutRecord, member: Member) -> bool:
+    """True if this upgrade follows one that was given up, whose release the member still has.
+
+    Its program may be broken although it counts as healthy, because checks end with their rollout.
+    """
+    last = record.rollout_end
+    if last is None or last.phase.goes_forward or member.installed != last.version:
+        return False
+    return last.kind is record.rollout.kind is RolloutKind.UPGRADE and last.version > record.acting
 
 
 @once_for_each
@@ -150,6 +165,16 @@ def names_in_turn(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of the members that the rollout is upgrading right now."""
     rollout = snapshot.record.rollout if snapshot.record is not None else None
     return frozenset([turn.node for turn in rollout.turns] if rollout is not None else ())
+
+
+def names_in_maintenance(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members whose slot an operator or a script holds."""
+    return frozenset(slot.id for slot in snapshot.slots.values() if not slot.rollout_id)
+
+
+def running_turns(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
+    """Return the members in a turn that are alive, so that their turn can be expected to end."""
+    return names_in_turn(snapshot).difference(liveness.verdicts)
 
 
 def is_rolling_back(rollout: Rollout, member: Member) -> bool:
@@ -177,7 +202,16 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
             may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
             return may_serve and member.installed > rollout.version
         case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
-            return not member.installed.satisfies(rollout.version)
+            if _is_in(rollout, member.turn_progress):
+                return not member.installed.satisfies(rollout.version)
+            return lacks_release(member, rollout.version)
+
+
+def lacks_release(member: Member, version: Version) -> bool:
+    """True if a member has an older version, or its installation of this one was given up (R66)."""
+    progress = member.turn_progress
+    is_partial = progress is not None and progress.partly_installed  # mutant: R66 again
+    return not member.installed.satisfies(version) or (is_partial and member.installed == version)
 
 
 def has_version_back(rollout: Rollout, member: Member) -> bool:
@@ -263,8 +297,8 @@ def target_version(rollout: Rollout, member: Member) -> Version:
 
 
 def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return members whose program is not known to be healthy, unless an operator skipped them."""
-    return groups.names_where(snapshot, may_be_unhealthy) - _skipped_by_operator(snapshot)
+    """Return members whose program's health is in doubt, unless an operator has skipped them."""
+    return groups.names_where(snapshot, is_in_doubt) - _skipped_by_operator(snapshot)
 
 
 def impaired_names(snapshot: Snapshot) -> frozenset[str]:
@@ -275,6 +309,15 @@ def impaired_names(snapshot: Snapshot) -> frozenset[str]:
     """
     impaired = groups.names_where(snapshot, is_impaired, groups.record_without_turns(snapshot))
     return impaired - _skipped_by_operator(snapshot)
+
+
+def broken_by_rollout(snapshot: Snapshot) -> frozenset[str]:
+    """Return the broken members that this rollout has changed, unless an operator skipped them."""
+    return _names_where(snapshot, _is_changed_and_broken) - _skipped_by_operator(snapshot)
+
+
+def _is_changed_and_broken(record: RolloutRecord, member: Member) -> bool:
+    return is_broken(member) and is_work_of(record.rollout, member.turn_progress)
 
 
 def _skipped_by_operator(snapshot: Snapshot) -> frozenset[str]:

@@ -402,7 +402,9 @@ class NodeUpgrade:
         if membership.member_state is not MembershipState.AWAY:
             if self._waits_for_software:
                 return self._cannot_return(progress, abandoned=abandoned)
-            if membership.operating is None:
+            # A program that does not run cannot be told the acting version either.
+            cannot_switch = membership.switch.failures and not is_healthy(membership.health)
+            if membership.operating is None and not cannot_switch:
                 return []
             return self._await_health(now, progress, abandoned=abandoned)
         assert membership.view is not None
@@ -484,14 +486,11 @@ class NodeUpgrade:
         self.running = None
         progress = replace(order.progress, note=short_note(note))
         event = step_event(progress.step, outcome, progress.note)
-        match outcome:  # mutant: turn abandoned
+        match outcome:
             case StepOutcome.DONE:
                 return [event, *self._step_done(progress)]
-            case StepOutcome.NOT_DONE if (
-                progress.is_abandoned(self._turn) and progress.step is TurnStep.INSTALL
-            ):
-                back = self._undo if self._must_undo(progress) else self._return_early
-                return [event, *back(progress)]
+            case StepOutcome.NOT_DONE if progress.step is TurnStep.INSTALL:
+                return [event, *self._after_interrupted_install(progress)]
             case StepOutcome.NOT_DONE:
                 self._started_here = _attempt_key(progress)
                 return [event, *self.reconcile(now)]
@@ -499,6 +498,19 @@ class NodeUpgrade:
                 return [event, *self._save(replace(progress, state=TurnState.FAILED))]
             case StepOutcome.UNKNOWN:
                 return [event, *self._save(replace(progress, state=TurnState.UNKNOWN))]
+
+    def _after_interrupted_install(self, progress: TurnProgress) -> list[Effect]:
+        """Repeat an installation that was not completed, unless it is no longer wanted.
+
+        If the version has changed, even an upgrade that was given up completes it, because the node
+        would otherwise return with half a release (R66).
+        """
+        abandoned = progress.is_abandoned(self._turn)  # mutant: turn abandoned
+        if abandoned and self._must_undo(progress):
+            return self._undo(progress)
+        if self._is_installed(progress):
+            return self._save(replace(progress, repeated_attempt=progress.attempt))
+        return self._return_early(progress) if abandoned else self._save(progress)
 
     def _step_done(self, progress: TurnProgress) -> list[Effect]:
         if progress.step is TurnStep.VERIFY and not self._is_installed(progress):

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice, takewhile
+from itertools import islice, takewhile
 
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member, is_healthy
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import is_unconfirmed, is_unhealthy
+from peerupgrade.core.model.service import is_broken, is_in_doubt, is_unconfirmed, is_unhealthy
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
@@ -19,11 +19,13 @@ from peerupgrade.core.model.snapshot import (
     is_below_acting,
     once_for_each,
 )
-from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures
+from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures, turns_in_the_way
+from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
     is_last,
     is_rolling_back,
+    names_in_maintenance,
     pending_members,
     pending_names,
     target_version,
@@ -92,12 +94,12 @@ def batch_zone(rollout: Rollout, member: Member) -> str:
 def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, bool]:
     """Return the three facts about a member that decide how the limit on down members applies.
 
-    They are whether the member is being rolled back, whether its program is unhealthy, and whether
+    They are whether the member is being rolled back, whether its program is broken, and whether
     its release is older than the acting version. Members are taken down in one batch only if these
     facts are the same for them.
     """
     rolls_back = is_rolling_back(record.rollout, member)
-    return rolls_back, is_unhealthy(member), is_below_acting(record, member)
+    return rolls_back, is_broken(member), is_below_acting(record, member)
 
 
 def _goes_alone(record: ClusterRecord, member: Member) -> bool:
@@ -123,7 +125,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
 
     A member whose program stays unhealthy comes first, because the new version may repair it. A
     member whose health is still unclear is left out, unless it is being rolled back, or cannot
-    serve at all without the upgrade.
+    serve at all without the upgrade. So is a member whose slot an operator has.
     """
     if not has_rollout(snapshot):
         return
@@ -133,12 +135,12 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     rollout, floor = record.rollout, record.floor
     # mutant: S25
     upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(snapshot, liveness)
-    in_turn = (snapshot.members.get(turn.node) for turn in rollout.turns)
-    zones = {batch_zone(rollout, member) for member in in_turn if member is not None}
+    in_maintenance = names_in_maintenance(snapshot)  # mutant: turn maintenance
     up = (  # mutant: R37 turn
         member
         for member in _most_urgent_first(snapshot, rollout, upgrades_allowed=upgrades_allowed)
-        if zones <= {batch_zone(rollout, member)}
+        if member.id not in in_maintenance
+        and _is_in_open_zone(snapshot, member, liveness)
         and is_available(record, member, liveness)
         # Not before a withdrawn probation has ended (R37).
         and target_version(rollout, member) >= floor
@@ -147,10 +149,29 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     first = next(up, None)
     if first is None:
         return
-    if rollout.turns and _goes_alone(record, first):  # mutant: turn last
+    # mutant: turn last
+    if _goes_alone(record, first) and turns_in_the_way(snapshot, first, liveness):
         return
-    yield first
-    yield from up
+    if not _would_overtake(snapshot, first, liveness):
+        yield first
+        yield from up
+
+
+def _is_in_open_zone(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
+    """True unless the rollout goes zone by zone, and a member of another zone has its turn."""
+    if not snapshot.record.rollout.strategy.one_zone:
+        return True
+    in_turn = map(snapshot.members.get, turns_in_the_way(snapshot, member, liveness))
+    return all(other is None or other.zone == member.zone for other in in_turn)
+
+
+def _would_overtake(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
+    """True if a member has the label `upgrade=last`, and another that is up was passed over."""
+    record = snapshot.record
+    if not is_last(member) or is_rolling_back(record.rollout, member):
+        return False
+    earlier = takewhile(lambda other: not is_last(other), pending_members(snapshot))
+    return any(is_available(record, other, liveness) for other in earlier)
 
 
 def _most_urgent_first(
@@ -158,31 +179,35 @@ def _most_urgent_first(
 ) -> Iterator[Member]:
     """Yield the waiting members that may be upgraded or rolled back now, the most urgent first.
 
-    The urgent members are those that are unhealthy, and those that are to be rolled back while the
-    rest of the rollout goes on. If `upgrades_allowed` is false, as during a pause, only the members
-    to be rolled back in that way are yielded. If the whole rollout is being rolled back and is not
-    paused, all waiting members are yielded in their normal order.
+    Broken members come first in both directions (R64). If `upgrades_allowed` is false, as during a
+    pause, only the members that are rolled back by themselves are yielded.
     """
-    pending = pending_members(snapshot)
     if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:
-        return iter(pending)
+        # mutant: R64 back
+        ranks = [groups.names_where(snapshot, test) for test in (is_broken, is_in_doubt)]
+        return _by_rank(snapshot, *ranks, pending_names(snapshot))
     if not upgrades_allowed:
-        names = rollout.rolling_back_set & pending_names(snapshot)
-        return islice((member for member in pending if member.id in names), len(names))
-    urgent = rollout.rolling_back_set | groups.names_where(snapshot, _is_first)
-    urgent &= pending_names(snapshot)
-    return chain(
-        islice((member for member in pending if member.id in urgent), len(urgent)),
-        (member for member in pending if member.id not in urgent),
-    )
+        return _by_rank(snapshot, rollout.rolling_back_set)
+    broken = groups.names_where(snapshot, _is_first)
+    return _by_rank(snapshot, rollout.rolling_back_set | broken, pending_names(snapshot))
+
+
+def _by_rank(snapshot: Snapshot, *ranks: frozenset[str]) -> Iterator[Member]:
+    """Yield the waiting members of each set in turn, in the rollout's normal order."""
+    left = pending_names(snapshot)
+    for rank in filter(None, ranks):
+        names = left if rank is left else rank & left
+        members = (member for member in pending_members(snapshot) if member.id in names)
+        yield from islice(members, len(names))
+        left -= names
 
 
 def _is_first(member: Member) -> bool:
-    """True if a member is upgraded first, because its program is unhealthy anyway.
+    """True if a member is upgraded first, because its program is broken anyway.
 
     A member with the label `upgrade=last` is never first.
     """
-    return is_unhealthy(member) and not is_last(member)
+    return is_broken(member) and not is_last(member)
 
 
 def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool:
@@ -193,7 +218,7 @@ def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool
     """
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
     # mutant: health before
-    return is_healthy(member.health) or does_not_recover or is_below_acting(record, member)
+    return not is_in_doubt(member) or does_not_recover or is_below_acting(record, member)
 
 
 def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
@@ -205,7 +230,7 @@ def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
     rollout = record.rollout
     if rollout.pause is not None or has_too_many_failures(rollout):
         return False
-    if not _takes_nodes_down(record, rollout):
+    if not _takes_nodes_down(record, rollout) or failed_bystanders(snapshot):
         return False
     # mutant: turn soak, turn unhealthy
     waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))

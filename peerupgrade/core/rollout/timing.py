@@ -9,7 +9,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind
-from peerupgrade.core.model.service import holds_acting_version
+from peerupgrade.core.model.service import is_in_doubt
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import is_baked
 from peerupgrade.core.rollout.members import (
@@ -54,13 +54,14 @@ def soaks_until_ms(snapshot: Snapshot) -> int:
     return began_ms + rollout.strategy.soak_ms if began_ms else 0
 
 
-def recovers_until_ms(member: Member) -> int:
+def recovers_until_ms(member: Member, from_ms: int = 0) -> int:
     """Return the time until which a rollout waits for a member's unhealthy program to recover.
 
     A program can be unhealthy for a moment because another node was drained, for example while a
-    database chooses its next leader. The time is on the store's clock.
+    database chooses its next leader. The wait begins no earlier than `from_ms`. Times are on the
+    store's clock.
     """
-    return member.health_since_ms + _RECOVERY_MS
+    return max(member.health_since_ms, from_ms) + _RECOVERY_MS
 
 
 def bakes_until_ms(snapshot: Snapshot) -> int:
@@ -105,8 +106,7 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """True while a rollout must not end, because its release has not proved itself yet.
 
     The result is true during the bake time. If the rollout has asked for that time, it stays true
-    while any program is not known to be healthy. Otherwise only upgraded nodes count that are
-    required to be healthy.
+    while any program is not known to be healthy. Otherwise only upgraded nodes count.
     """
     is_upgrade = has_rollout(snapshot) and snapshot.record.rollout.kind is RolloutKind.UPGRADE
     if is_upgrade and not is_baked(snapshot):  # mutant: R50 rollout
@@ -114,5 +114,5 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     until_ms = bakes_until_ms(snapshot)
     if until_ms:
         return now_ms < until_ms or bool(unhealthy_names(snapshot))  # mutant: bake end
-    unjudged = groups.names_where(snapshot, holds_acting_version)
+    unjudged = groups.names_where(snapshot, is_in_doubt)
     return not unjudged.isdisjoint(upgraded_names(snapshot))  # mutant: CHECK end

@@ -13,7 +13,8 @@ If the same step is due for several members, one request does it for all of them
 
 Before the first turn, the members get the release ready, as by a download; see `preparation`.
 
-How a rollout ends is in `ending`, and operator commands are in `commands`.
+What follows a failure is in `failures`, how a rollout ends is in `ending`, and operator commands
+are in `commands`.
 """
 
 from __future__ import annotations
@@ -23,30 +24,29 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, failed_names
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
-from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.rollout_options import OnUnhealthy
+from peerupgrade.core.model.rollout import Rollout, Turn
+from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
+from peerupgrade.core.rollout.bystanders import (
+    excuse,
+)
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     replace_turn,
-    roll_back_all,
-    skip_member,
 )
 from peerupgrade.core.rollout.decisions import changed, for_history, paused_by
 from peerupgrade.core.rollout.ending import end_phase
+from peerupgrade.core.rollout.failures import handle_failed_step, handle_unhealthy
 from peerupgrade.core.rollout.members import (
-    changed_members,
-    failed_after_upgrade,
     is_rolling_back,
-    passed_by_raise,
     pending_names,
     target_version,
+    unhealthy_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.order import next_members
@@ -56,7 +56,6 @@ from peerupgrade.core.rollout.preparation import (
 )
 from peerupgrade.core.rollout.slots import has_slot
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage, stage_ends_at_ms
-from peerupgrade.core.rollout.timing import recovers_until_ms
 from peerupgrade.core.rollout.turns import (
     installs_version,
     is_over,
@@ -89,7 +88,7 @@ def rollout_decision(
         return None
     record = snapshot.record
     rollout = record.rollout
-    handled = _handle_failed_after_upgrade(snapshot, now_ms, failed_names(snapshot, liveness))
+    handled = handle_unhealthy(snapshot, now_ms, liveness)
     handled = handled or _prepare(snapshot, rollout, now_ms, liveness)
     if handled is not None:  # mutant: health after
         return handled
@@ -104,7 +103,7 @@ def rollout_decision(
             why = f"{turn.node} keeps its version: the cluster now acts at {record.acting}"
             return changed(DecisionKind.ROLLOUT_ADJUSTED, record, kept, why)
         if is_stopped(turn_progress(member, turn), turn):  # mutant: turn fail
-            step = _handle_failure(snapshot, rollout, turn, now_ms)
+            step = handle_failed_step(snapshot, rollout, turn, now_ms)
             if step is not None:
                 return step
     if not rollout.turns and rollout.phase.goes_forward:
@@ -123,8 +122,12 @@ def rollout_decision(
         for member in next_members(snapshot, now_ms, liveness)
         if member.id in acknowledged and has_slot(snapshot, member.id)
     ]
-    if not members:
-        return None
+    return _give_turns(snapshot, members, now_ms) if members else None
+
+
+def _give_turns(snapshot: RolloutSnapshot, members: Collection[Member], now_ms: int) -> Decision:
+    record = snapshot.record
+    rollout = record.rollout
     turns = tuple(
         Turn(
             f"{record.next_id}.{number}" if number else record.next_id,
@@ -139,6 +142,8 @@ def rollout_decision(
     names = {member.id for member in members}
     task_given_up = tuple(name for name in rollout.task_given_up if name not in names)
     given = replace(rollout, turns=(*rollout.turns, *turns), task_given_up=task_given_up)
+    if given.excused is None and given.phase.goes_forward:
+        given = excuse(given, unhealthy_names(snapshot))
     have = "; ".join(f"{member.id} has {member.installed}" for member in members)
     return changed(DecisionKind.TURN_GIVEN, record, given, have)
 
@@ -153,7 +158,7 @@ def _prepare(
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, liveness)
     for turn in failed_preparations(snapshot, rollout):
-        step = _handle_failure(snapshot, rollout, turn, now_ms) if turn in preparing else None
+        step = handle_failed_step(snapshot, rollout, turn, now_ms) if turn in preparing else None
         if step is not None:
             return step
     if preparing == rollout.preparing:
@@ -214,98 +219,6 @@ def _note_given_up(rollout: Rollout, over: Collection[Turn], gone: Collection[st
         skipped=tuple(sort_naturally({*rollout.skipped, *left_out})),
         task_given_up=tuple(sort_naturally({*rollout.task_given_up, *left_out, *abandoned})),
     )
-
-
-def _handle_failure(
-    snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, now_ms: int
-) -> Decision | None:
-    """Return the master's decision about a failed node upgrade: roll back, skip or pause.
-
-    The node is skipped only if the rollout's options tolerate the failure. The result is None if
-    the rollout would have to pause, but is paused already.
-    """
-    record, member = snapshot.record, snapshot.members[turn.node]
-    why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
-    progress = turn_progress(member, turn)
-    if progress is not None and progress.is_undoing:
-        forward = False  # it is left out already, and nothing is left to roll back
-    if forward and progress is not None and progress.step is TurnStep.RETURN:
-        rollback = _roll_back(snapshot, rollout, member, why)
-        if rollback is not None:
-            return rollback
-    is_left_out = turn.node in rollout.failed  # and even its earlier version cannot be installed
-    # mutant: turn budget
-    if forward and (is_left_out or len(rollout.failed) < rollout.strategy.failures):
-        half = progress is not None and progress.partly_installed
-        left = _leave_out(snapshot, rollout, turn.node, restores=half and not is_left_out)
-        why += f"; {turn.node} is left out"
-        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, left, why)
-    if rollout.pause is not None:
-        return None
-    return paused_by(record, rollout, turn.node, why, now_ms)
-
-
-def _handle_failed_after_upgrade(
-    snapshot: RolloutSnapshot, now_ms: int, failed: Collection[str]
-) -> Decision | None:
-    """Return the decision to roll back or pause, because an upgraded member has failed.
-
-    A member has failed if it has been unhealthy for a while, or is in `failed`, the members that
-    have been down for a while. The result is None if no new decision is needed.
-    """
-    record = snapshot.record
-    rollout = record.rollout
-    on_probation = rollout.phase is RolloutPhase.PROBATION
-    troubled = [  # mutant: turn moment
-        (member, why)
-        for member, why in failed_after_upgrade(snapshot, failed)
-        if member.id in failed or on_probation or now_ms >= recovers_until_ms(member)
-    ]
-    if not troubled or not rollout.phase.goes_forward:
-        return None
-    member, why = troubled[0]
-    rollback = _roll_back(snapshot, rollout, member, why)
-    if rollback is not None or rollout.pause is not None:
-        return rollback
-    if rollout.strategy.on_unhealthy is not OnUnhealthy.PAUSE and rollout.kind.can_be_rolled_back:
-        why += f"; it cannot be rolled back, because the cluster now acts at {record.acting}"
-    return paused_by(record, rollout, member.id, why, now_ms)
-
-
-def _roll_back(
-    snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str
-) -> Decision | None:
-    """Return the decision to roll back a failed member, or all upgraded members; or None.
-
-    The rollout's option `on_unhealthy` chooses between the two. The result is None if that option
-    asks for a pause instead, or if no rollback is possible, as after the acting version has risen.
-    `why` describes the failure, for the cluster's history.
-    """
-    record, wanted = snapshot.record, rollout.strategy.on_unhealthy
-    if not rollout.kind.can_be_rolled_back:
-        return None
-    members = changed_members(snapshot, rollout) if wanted is OnUnhealthy.ALL else [member]
-    if passed_by_raise(record, rollout, members) is not None:
-        return None
-    if wanted is OnUnhealthy.ALL:
-        back = replace(roll_back_all(rollout), cause=why)
-        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, f"{why}; all are rolled back")
-    if wanted is OnUnhealthy.NODE:
-        back = _leave_out(snapshot, rollout, member.id, restores=True)
-        back = replace(back, rolling_back=(*rollout.rolling_back, member.id))
-        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, f"{why}; it is rolled back")
-    return None
-
-
-def _leave_out(
-    snapshot: Snapshot, rollout: Rollout, node: str, *, restores: bool = False
-) -> Rollout:
-    """Return the rollout with a member skipped because its upgrade has failed.
-
-    With `restores`, the member first gets its previous version back.
-    """
-    skipped = skip_member(snapshot, rollout, node, restores=restores)
-    return replace(skipped, failed=tuple(dict.fromkeys((*rollout.failed, node))))
 
 
 def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:

@@ -16,6 +16,7 @@ from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.inputs import InstalledChanged, StepOutcome
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.rollout.interruptions import was_install_completed
 from peerupgrade.errors import ConfigError, TimeLimitError
 from peerupgrade.runtime.program.calling import call_step, check_callback
 
@@ -234,9 +235,7 @@ class TurnCallbacks:
             is_done = await call_step(callbacks.is_done, context)
         else:
             is_done = await self._is_done(work)
-        if is_done is None:
-            return StepOutcome.UNKNOWN
-        return StepOutcome.DONE if is_done else StepOutcome.NOT_DONE
+        return StepOutcome.of(is_done)
 
     async def _is_done(self, work: TurnProgress) -> bool | None:
         """Return whether an interrupted upgrade step was completed, or None if that is unknown.
@@ -247,9 +246,7 @@ class TurnCallbacks:
             case TurnStep.INSTALL:
                 reading = await self.read()
                 installed = reading.installed if reading is not None else self._installed
-                if work.before.is_same_build(work.version):
-                    return None  # the version read the same before the step, so it proves nothing
-                return work.is_installed(installed)
+                return was_install_completed(work, installed, is_running=reading is None)
             case TurnStep.RESTART:  # this process is the program, and has started since
                 return True if self._read is None else None
             case TurnStep.VERIFY:  # it changes nothing, so it can run again

@@ -1,0 +1,89 @@
+"""Finds the old nodes that a new release breaks (R65).
+
+Theory of operation: a release with a forgotten gate writes or sends something that the previous
+release cannot read. The upgraded node is healthy, and the others fail. A rollout normally upgrades
+unhealthy nodes first, which would push such a release through. So the master notes at the first
+turn which members are not healthy. Any other member that still has its old release is a bystander,
+and its failure counts against the new release.
+
+Only upgrades have bystanders. Operators restart or downgrade because they expect nodes to fail.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from peerupgrade.core.liveness.verdicts import Liveness
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.record import RolloutRecord
+from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.service import Service, is_unhealthy, service_of
+from peerupgrade.core.model.snapshot import RolloutSnapshot, once_for_each
+from peerupgrade.core.rollout.members import (
+    has_rejected_release,
+    is_work_of,
+    names_in_maintenance,
+    names_in_turn,
+    takes_part,
+    upgraded_names,
+)
+
+
+def excuse(rollout: Rollout, names: Collection[str]) -> Rollout:
+    """Return the rollout with a note that these members' failures are not due to its release."""
+    if rollout.kind is not RolloutKind.UPGRADE:
+        return rollout
+    return replace(rollout, excused=tuple(sort_naturally({*(rollout.excused or ()), *names})))
+
+
+@once_for_each
+def failed_bystanders(snapshot: RolloutSnapshot) -> frozenset[str]:
+    """Return the bystanders that are unhealthy while another member has or gets the new release."""
+    rollout = snapshot.record.rollout
+    if rollout.excused is None or not (rollout.turns or upgraded_names(snapshot)):
+        return frozenset()
+    failed = groups.names_where(snapshot, _fails_untouched, groups.record_without_turns(snapshot))
+    in_service = failed - names_in_turn(snapshot) - names_in_maintenance(snapshot)
+    return in_service.difference(rollout.excused)  # mutant: R65
+
+
+def _fails_untouched(record: RolloutRecord, member: Member) -> bool:
+    rollout = record.rollout
+    return (
+        is_unhealthy(member)
+        and takes_part(member)
+        and member.id not in rollout.skipped_set
+        and not member.installed.satisfies(rollout.version)
+        and not has_rejected_release(record, member)
+        and not is_work_of(rollout, member.turn_progress)
+    )
+
+
+def has_other_explanation(rollout: Rollout, bystander: Member) -> bool:
+    """True if a bystander may well have failed by itself, so that only an operator can decide.
+
+    If the old release was failing on another node already, the new one may be its fix, which must
+    not be rolled back. A node that has started since the rollout began may never have worked.
+    """
+    return bool(rollout.excused) or bystander.joined_at_ms > rollout.started_at_ms
+
+
+def is_old_release_down(snapshot: RolloutSnapshot, liveness: Liveness) -> bool:
+    """True during a rollback if bystanders have failed, and no node with an old release serves.
+
+    Nothing may get better then until the last node has lost the new release.
+    """
+    if snapshot.record.rollout.phase is not RolloutPhase.ROLLING_BACK:
+        return False
+    serving = groups.names_where(snapshot, _serves_old, groups.record_without_turns(snapshot))
+    return bool(failed_bystanders(snapshot)) and serving <= liveness.unreachable
+
+
+def _serves_old(record: RolloutRecord, member: Member) -> bool:
+    is_old = not member.installed.satisfies(record.rollout.version)
+    return is_old and service_of(record, member) is Service.SERVING

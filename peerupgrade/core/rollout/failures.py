@@ -1,0 +1,202 @@
+"""The master's reaction to a failure in a rollout: pause, leave the node out, or roll back."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from peerupgrade.core.liveness.verdicts import Liveness, failed_names
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.notes import RollbackScope
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.rollout_options import OnUnhealthy
+from peerupgrade.core.model.service import is_unhealthy
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
+from peerupgrade.core.raising.acting import Decision, DecisionKind
+from peerupgrade.core.reasons.rollout_reasons import bystander_text
+from peerupgrade.core.rollout.bystanders import (
+    failed_bystanders,
+    has_other_explanation,
+    is_old_release_down,
+)
+from peerupgrade.core.rollout.changes import (
+    abandon_turn,
+    replace_turn,
+    roll_back_all,
+    skip_member,
+)
+from peerupgrade.core.rollout.decisions import changed, paused_by
+from peerupgrade.core.rollout.members import (
+    changed_members,
+    failed_after_upgrade,
+    is_rolling_back,
+    passed_by_raise,
+    pending_names,
+    running_turns,
+    upgraded_names,
+)
+from peerupgrade.core.rollout.timing import recovers_until_ms
+from peerupgrade.core.rollout.turns import (
+    turn_progress,
+    turn_text,
+)
+
+# In these steps the new release runs, so their failure is the release's. Others may be the host's.
+_TRY_RELEASE = (TurnStep.RESTART, TurnStep.VERIFY, TurnStep.RETURN)
+
+
+def handle_unhealthy(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Decision | None:
+    """Return the master's decision about unhealthy or dead members, if one is due."""
+    return (
+        _handle_failed_after_upgrade(snapshot, now_ms, failed_names(snapshot, liveness))
+        or _handle_failed_bystander(snapshot, now_ms, liveness)
+        or _stop_awaiting_health(snapshot, liveness)
+    )
+
+
+def handle_failed_step(
+    snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, now_ms: int
+) -> Decision | None:
+    """Return the master's decision about a failed node upgrade: roll back, skip or pause.
+
+    The node is skipped only if the rollout's options tolerate the failure. The result is None if
+    the rollout would have to pause, but is paused already.
+    """
+    record, member = snapshot.record, snapshot.members[turn.node]
+    why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
+    progress = turn_progress(member, turn)
+    if progress is not None and progress.is_undoing:
+        forward = False  # it is left out already, and nothing is left to roll back
+    has_failed = progress is not None and progress.state is TurnState.FAILED
+    if forward and has_failed and progress and progress.step in _TRY_RELEASE:  # mutant: turn start
+        rollback = _roll_back(snapshot, rollout, member, why)
+        if rollback is not None:
+            return rollback
+    is_left_out = turn.node in rollout.failed  # and even its earlier version cannot be installed
+    # mutant: turn budget
+    if forward and (is_left_out or len(rollout.failed) < rollout.strategy.failures):
+        half = progress is not None and progress.partly_installed
+        left = _leave_out(snapshot, rollout, turn.node, restores=half and not is_left_out)
+        why += f"; {turn.node} is left out"
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, left, why)
+    if rollout.pause is not None:
+        return None
+    return paused_by(record, rollout, turn.node, why, now_ms)
+
+
+def _handle_failed_after_upgrade(
+    snapshot: RolloutSnapshot, now_ms: int, failed: Collection[str]
+) -> Decision | None:
+    """Return the decision to roll back or pause, because an upgraded member has failed.
+
+    A member has failed if it has been unhealthy for a while, or is in `failed`, the members that
+    have been down for a while. The result is None if no new decision is needed.
+    """
+    record = snapshot.record
+    rollout = record.rollout
+    on_probation = rollout.phase is RolloutPhase.PROBATION
+    troubled = [  # mutant: turn moment
+        (member, why)
+        for member, why in failed_after_upgrade(snapshot, failed)
+        if member.id in failed or on_probation or now_ms >= recovers_until_ms(member)
+    ]
+    if not troubled or not rollout.phase.goes_forward:
+        return None
+    member, why = troubled[0]
+    rollback = _roll_back(snapshot, rollout, member, why)
+    if rollback is not None or rollout.pause is not None:
+        return rollback
+    if rollout.strategy.on_unhealthy is not OnUnhealthy.PAUSE and rollout.kind.can_be_rolled_back:
+        why += f"; it cannot be rolled back, because the cluster now acts at {record.acting}"
+    return paused_by(record, rollout, member.id, why, now_ms)
+
+
+def _handle_failed_bystander(
+    snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
+) -> Decision | None:
+    """Return the decision to roll back or pause, because an old node fails beside new ones (R65).
+
+    Some programs are unhealthy for as long as a peer is down. So the time to recover begins only
+    when the running turns have ended. No further turn begins meanwhile.
+    """
+    record = snapshot.record
+    rollout, names = record.rollout, failed_bystanders(snapshot)
+    if not names or not rollout.phase.goes_forward or running_turns(snapshot, liveness):
+        return None
+    failed = [
+        member
+        for member in groups.by_name(snapshot, names)
+        if now_ms >= recovers_until_ms(member, rollout.turn_ended_at_ms)
+    ]
+    if not failed or not upgraded_names(snapshot):
+        return None
+    member = min(failed, key=lambda member: has_other_explanation(rollout, member))
+    why, rollback = bystander_text(member, rollout), None
+    # Rolling back one node is no choice here, because nothing tells which has done the harm.
+    wants_rollback = rollout.strategy.on_unhealthy is OnUnhealthy.ALL
+    if wants_rollback and not has_other_explanation(rollout, member):
+        rollback = _roll_back(snapshot, rollout, member, why)
+    if rollback is not None or rollout.pause is not None:
+        return rollback
+    return paused_by(record, rollout, member.id, why, now_ms)
+
+
+def _stop_awaiting_health(snapshot: RolloutSnapshot, liveness: Liveness) -> Decision | None:
+    """Return the decision to go on with a rollback although a restored node is unhealthy; or None.
+
+    If the new release breaks the old one, that node cannot recover before the others are rolled
+    back. It ends its turn drained, and gets work again by itself once it is healthy.
+    """
+    record = snapshot.record
+    if not is_old_release_down(snapshot, liveness) or not pending_names(snapshot):
+        return None
+    for turn in record.rollout.turns:
+        progress = turn_progress(snapshot.members.get(turn.node), turn)
+        is_back = (
+            progress is not None and progress.is_restoring and progress.step is TurnStep.RETURN
+        )
+        # mutant: R65 back
+        if turn.restores and is_back and is_unhealthy(snapshot.members[turn.node]):
+            going_on = replace_turn(record.rollout, abandon_turn(turn))
+            why = f"{turn.node} fails like all nodes with its release, and stays drained for now"
+            return changed(DecisionKind.ROLLOUT_ADJUSTED, record, going_on, why)
+    return None
+
+
+def _roll_back(
+    snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str
+) -> Decision | None:
+    """Return the decision to roll back a failed member, or all upgraded members; or None.
+
+    The rollout's option `on_unhealthy` chooses between the two. The result is None if that option
+    asks for a pause instead, or if no rollback is possible, as after the acting version has risen.
+    `why` describes the failure, for the cluster's history.
+    """
+    record, wanted = snapshot.record, rollout.strategy.on_unhealthy
+    if not rollout.kind.can_be_rolled_back:
+        return None
+    members = changed_members(snapshot, rollout) if wanted is OnUnhealthy.ALL else [member]
+    if passed_by_raise(record, rollout, members) is not None:
+        return None
+    if wanted is OnUnhealthy.ALL:
+        back = replace(roll_back_all(rollout), cause=why)
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, why + RollbackScope.ALL)
+    if wanted is OnUnhealthy.NODE:
+        back = _leave_out(snapshot, rollout, member.id, restores=True)
+        back = replace(back, rolling_back=(*rollout.rolling_back, member.id))
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, why + RollbackScope.NODE)
+    return None
+
+
+def _leave_out(
+    snapshot: Snapshot, rollout: Rollout, node: str, *, restores: bool = False
+) -> Rollout:
+    """Return the rollout with a member skipped because its upgrade has failed.
+
+    With `restores`, the member first gets its previous version back.
+    """
+    skipped = skip_member(snapshot, rollout, node, restores=restores)
+    return replace(skipped, failed=tuple(dict.fromkeys((*rollout.failed, node))))
