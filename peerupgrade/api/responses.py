@@ -516,6 +516,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         last_rollout=_ended(record.rollout_end if record is not None else None),
         last_task=_ended(record.task_end if record is not None else None),
         switch_pending=snapshot is not None and is_switch_pending(snapshot, report.now_ms),
+        verified=snapshot.verified if snapshot is not None else None,
         migration_in_doubt=snapshot is not None and is_migration_in_doubt(snapshot, report.now_ms),
         warnings=(*_mixed_releases(snapshot), *_warnings(snapshot, view)),
         blockers=_blockers(report.blockers),

@@ -7,7 +7,8 @@ meanwhile, and only once every node has confirmed the resulting acting version. 
 for the end of a long migration, but never succeeds while one is in doubt.
 
 A node whose store does not answer reports its last known state, which may be older than the
-command. Such a report neither chooses the rollout nor decides its outcome.
+command. So may a store that has lost writes. Such a report neither chooses the rollout nor decides
+its outcome.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dataclasses import dataclass
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
-from peerupgrade.core.reasons import data_reasons, member_reasons
+from peerupgrade.core.reasons import cluster_reasons, data_reasons, member_reasons
 
 # A switch may be slow without being wrong; its command has a time limit of its own.
 _ONLY_SLOW = (
@@ -27,6 +28,7 @@ _ONLY_SLOW = (
     member_reasons.contraction_stuck.code,  # it hinders no switch
 )
 _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
+_UNVERIFIED = (cluster_reasons.store_unverified.code, member_reasons.not_attached.code)
 _COMPLETED = (RolloutOutcome.DONE, RolloutOutcome.PREPARED)
 _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
 
@@ -58,6 +60,13 @@ class Verdict:
     failure: str = ""
 
 
+def is_outdated(upgrade: Upgrade) -> bool:
+    """True if the store has not answered, or may have lost writes."""
+    if upgrade.live is False or upgrade.verified is False:
+        return True
+    return any(blocker.code in _UNVERIFIED for blocker in upgrade.blockers)  # from older nodes
+
+
 def goal_of(upgrade: Upgrade) -> Goal:
     """Return the rollout that `--wait` should follow after this response.
 
@@ -67,7 +76,7 @@ def goal_of(upgrade: Upgrade) -> Goal:
     """
     if upgrade.accepted is not None:
         return Goal(upgrade.accepted.id, upgrade.accepted.rollback)
-    if upgrade.live is False:
+    if is_outdated(upgrade):
         return Goal(None)
     if upgrade.rollout is not None:
         return Goal(upgrade.rollout.id, upgrade.rollout.rollback)
@@ -81,7 +90,7 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
     `goal` says which rollout is awaited, and `upgrade` is a node's latest report on it. A paused
     rollout counts as a failure.
     """
-    if upgrade.live is False:
+    if is_outdated(upgrade):
         return None
     rollout = upgrade.rollout
     if rollout is not None and rollout.id == goal.rollout_id:
@@ -104,7 +113,7 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
 
 def judge_migrations(upgrade: Upgrade) -> Verdict | None:
     """Return whether the due migrations let a pipeline go on; None if it is too early to tell."""
-    if upgrade.live is False:
+    if is_outdated(upgrade):
         return None
     blockers = [blocker for blocker in upgrade.blockers if blocker.code in _OF_MIGRATIONS]
     in_doubt = upgrade.migration_in_doubt

@@ -108,7 +108,7 @@ async def _until_complete(cluster: FleetCluster, goal: Goal, report: Report) -> 
     while True:
         state = await watch.poll(cluster)
         goal = goal.identified(watch.upgrade)
-        if state.state == "ready":
+        if state.state == "ready" and not watch.upgrade.switch_pending:
             break
         await asyncio.sleep(_POLL_S)
     ended = watch.upgrade.last_rollout

@@ -146,7 +146,8 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
 
     Attributes:
         switch_pending: Whether the acting version is about to rise, or a node has not confirmed it
-            yet.
+            yet. It is also true while the store is not verified.
+        verified: False while the store may have lost writes, so that this report may be outdated.
         migration_in_doubt: Whether a migration has failed and not succeeded since, or has not run
             for 10 seconds yet. Records that cannot be converted count as such a failure.
         accepted: Only in the response to a command, the rollout to follow. The other fields may
@@ -158,6 +159,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     last_rollout: EndedRollout | None = None
     last_task: EndedRollout | None = None
     switch_pending: bool = False
+    verified: bool | None = None
     migration_in_doubt: bool | None = None
     accepted: AcceptedRollout | None = None
     warnings: tuple[str, ...] = ()

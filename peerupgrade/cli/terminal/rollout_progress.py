@@ -68,6 +68,8 @@ def short_progress(rollout: Rollout) -> str:
 def waiting_text(upgrade: Upgrade) -> str:
     """Return the progress line that `--wait` prints, or "" if there is nothing to wait for."""
     rollout = upgrade.rollout
+    if upgrade.verified is False:
+        return "waiting until the nodes have verified the store, which may have lost writes"
     if rollout is None:
         return "waiting until every node has switched" if upgrade.switch_pending else ""
     release = f"rollback of {rollout.version}" if rollout.rollback else rollout.version
