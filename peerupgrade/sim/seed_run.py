@@ -10,6 +10,7 @@ from peerupgrade.core.membership.health import STEADY_S
 from peerupgrade.core.model.service import is_drained
 from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
+from peerupgrade.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.sim.remedies import current_blockers, help_out
 from peerupgrade.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
 from peerupgrade.sim.shrink import shortest_failure
@@ -84,11 +85,15 @@ def run_seed(
     way_back = WayBack(checker)
     world = World(config, child(seed, "world"), way_back.observe, tracing=tracing)
     director = Director(world, plan)
+    rng = child(seed, "release")
+    release = ScenarioRun(draw_scenario(rng), rng, checker.coverage, tracing=tracing)
     outcome = SeedResult(seed)
     try:
         director.play()
         outcome.problem = _converge(world)
         way_back.check(config, child(seed, "way back"))
+        if not outcome.problem:
+            release.play()
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
@@ -98,7 +103,8 @@ def run_seed(
     outcome.raises = checker.raises
     outcome.fired, outcome.sprung = director.fired, world.sprung
     outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
-    outcome.trace, outcome.story = world.trace, world.story
+    outcome.trace = world.trace + release.world.trace
+    outcome.story = world.story + release.world.story
     states = [store.state for store in (world.store, *world.partitions)]
     state = repr((*states, world.agenda.now_s, world.rng.random()))
     everything = "\n".join([*world.trace, state])

@@ -136,6 +136,17 @@ INVARIANTS: Mapping[str, str] = {
         "An anonymous store keeps its identity after a request of a node that has seen a lost"
         " write."
     ),
+    "S48 broken programs go first": (
+        "A rollout drains a working program although broken ones have spent the budget."
+    ),
+    "S49 bad releases are taken back": (
+        "A release that has failed spreads, becomes active, or is not replaced by the previous one"
+        " in spite of `--on-unhealthy all`; or a working release does not get through."
+    ),
+    "S50 a successful wait is true": (
+        "`--wait` exits with 0, and a node runs half a release, or has not switched although"
+        " nobody holds the version."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

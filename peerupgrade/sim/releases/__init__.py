@@ -1,0 +1,1 @@
+"""Rollouts of bad releases, judged by what the clients of the programs would see."""
