@@ -234,9 +234,10 @@ async def start(
 
     Each node runs these steps: prepare, drain, install, restart, verify and undrain. The node's
     settings define the steps: see `peerupgrade node --help`. Without an install command, the
-    rollout waits until an operator has installed the version. If a step fails, the rollout pauses.
-    The master is upgraded after all other nodes, and first hands its role to another node; only
-    nodes with the label upgrade=last come later.
+    rollout waits until an operator has installed the version. If a step fails, the rollout pauses,
+    unless --on-unhealthy or --failures applies. Unhealthy nodes go first, and so do nodes that have
+    the release of an aborted rollout. The master is upgraded after all other nodes, and first hands
+    its role to another node; only nodes with the label upgrade=last come later.
 
     With --wait the exit code is 0 once the nodes have the version, and have switched to it unless
     `peerupgrade hold`, `peerupgrade freeze` or a skipped node prevents that. It is 5 if the rollout
@@ -458,9 +459,9 @@ async def abort(
     """End the rollout; nodes that are down come back.
 
     Every node keeps its installed version. With --rollback, each upgraded node is drained again and
-    gets its previous version back, in reverse order. A rollback can also follow an abort or the end
-    of the rollout, until the acting version has risen. If every node has got the new version, an
-    abort also keeps the acting version from rising.
+    gets its previous version back: first the unhealthy nodes, then the others in reverse order. A
+    rollback can also follow an abort or the end of the rollout, until the acting version has risen.
+    If every node has got the new version, an abort also keeps the acting version from rising.
 
     Examples:
         peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
