@@ -637,6 +637,23 @@ def only_healthy_upgraded(
     return None
 
 
+def is_repair(rollout: Rollout, taken: Member, members: Iterable[Member]) -> bool:
+    """True if a rollout may take a member down beyond its budget, as an exception to S15 and S43.
+
+    The member must go back to an older release. Its program must be broken, or every old one.
+    """
+
+    def is_broken(member: Member) -> bool:
+        work, health = member.turn_progress, member.health
+        is_drained = work is not None and work.state is not TurnState.ENDED
+        return is_drained or (health is not None and health.state is HealthState.UNHEALTHY)
+
+    if not (rollout.rollback or rollout.downgrade or taken.id in rollout.rolling_back):
+        return False
+    old = [member for member in members if member.installed < rollout.version]
+    return is_broken(taken) or (bool(old) and all(map(is_broken, old)))
+
+
 def all_have_prepared(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], ready: Collection[str]
 ) -> str | None:

@@ -319,7 +319,6 @@ def _no_slot(
         why |= dict.fromkeys(down - {*why, member.id}, "counts as down")
         if mine is not None and mine.rollout_id == rollout.id:
             return
-        why = why or known_down
     named = [f"{name} {why[name]}" for name in sort_naturally(why)]
     idle = [  # slots of tools, for nodes that are up or have left
         slot

@@ -26,6 +26,7 @@ from peerupgrade.core.reasons.member_reasons import (
     unreachable,
 )
 from peerupgrade.core.refusals import version_message
+from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import names_in_maintenance, pending_names
 
@@ -172,7 +173,7 @@ def plan_blockers(
         if blocker.code is rollout_reasons.budget_spent.code and not (unique or more)
     ]
     held = names_in_maintenance(snapshot)
-    if not pending_names(begun) <= held:  # the rollout begins with the others
+    if len(held) < rollout_budget(begun) and pending_names(begun) - held:  # others go first
         spent = [blocker for blocker in spent if blocker.subject not in held]
     return (*unique.values(), *more, *spent)
 

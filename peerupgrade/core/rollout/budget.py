@@ -1,8 +1,11 @@
 """The rollout's budget: how many members may be down, and which ones count as down.
 
-Theory of operation: the budget protects working programs. The turn of a broken program is a repair,
+Theory of operation: the budget protects working programs. Rolling back a broken one is a repair,
 which costs nothing, so it does not wait for other members that are down (R64). Repairs still run
 no more than a budget at a time, because an unhealthy program may answer some of its requests.
+
+Going forward, even a broken program waits for a dead machine. It may be unhealthy only because that
+peer is missing, as in a database that is one node away from losing its quorum.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import is_broken, is_unconfirmed
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
@@ -22,6 +26,7 @@ from peerupgrade.core.rollout.members import (
     broken_by_rollout,
     impaired_names,
     is_rolling_back,
+    names_in_maintenance,
     names_in_turn,
     rollout_names,
     running_turns,
@@ -38,36 +43,44 @@ def down_and_budget(
     Members that have not confirmed the acting version, or have an operator's slot, are not added,
     because the store counts those itself.
     """
-    record = snapshot.record
-    rollout, budget = record.rollout, rollout_budget(snapshot)
-    rolls_back = is_rolling_back(rollout, member)
-    if not rolls_back:
-        budget = min(budget, upgrades_before_review(snapshot, rollout))
-    down = turns_in_the_way(snapshot, member, liveness)
+    rollout, budget = snapshot.record.rollout, rollout_budget(snapshot)
+    in_turn = turns_in_the_way(snapshot, member, liveness)
+    others = _down_without_turn(snapshot, member, liveness) - in_turn
+    if not is_rolling_back(rollout, member):
+        # A member in maintenance uses the budget, but does not take the place of a canary.
+        planned = len(others & names_in_maintenance(snapshot))
+        budget = min(budget, planned + upgrades_before_review(snapshot, rollout))
+    return in_turn | others, budget
+
+
+def _down_without_turn(
+    snapshot: RolloutSnapshot, member: Member, liveness: Liveness
+) -> frozenset[str]:
+    record, down = snapshot.record, liveness.unreachable
     if _is_repair(snapshot, member, liveness):
-        return down, budget
-    down |= liveness.unreachable
-    if rolls_back:  # the way back must not depend on programs that the rollout has never touched
-        return down | broken_by_rollout(snapshot), budget
-    down |= impaired_names(snapshot)  # mutant: health down
-    return down - {member.id} if is_below_acting(record, member) else down, budget
+        return frozenset()
+    if is_rolling_back(record.rollout, member):
+        # The way back must not depend on programs that the rollout has never touched.
+        return down | broken_by_rollout(snapshot)
+    if not is_broken(member):  # or broken programs would wait for each other
+        down |= impaired_names(snapshot)  # mutant: health down
+    return down - {member.id} if is_below_acting(record, member) else down
 
 
 def turns_in_the_way(
     snapshot: RolloutSnapshot, member: Member, liveness: Liveness
 ) -> frozenset[str]:
-    """Return the members whose turns `member` may have to wait for.
-
-    A machine that has died in its turn may have died of the release. So it delays further upgrades,
-    but no repair by a rollback.
-    """
-    if is_rolling_back(snapshot.record.rollout, member) and _is_repair(snapshot, member, liveness):
+    """Return the members whose turns `member` may have to wait for."""
+    if _is_repair(snapshot, member, liveness):
         return running_turns(snapshot, liveness)
     return names_in_turn(snapshot)
 
 
 def _is_repair(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
-    """True if the member's program is broken, or if its release keeps the others from working."""
+    """True if the member goes back from a release that has broken its program, or all old ones."""
+    rollout = snapshot.record.rollout
+    if not (is_rolling_back(rollout, member) or rollout.kind is RolloutKind.DOWNGRADE):
+        return False
     return is_broken(member) or is_old_release_down(snapshot, liveness)  # mutant: R64 repair
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from peerupgrade.core.messages.replies import Admitted, Attached, Done
 from peerupgrade.core.messages.requests import Admit, Attach, Commit, ReadSnapshot, Report, TakeSlot
 from peerupgrade.core.model.member import MembershipState
+from peerupgrade.reference_model.invariants import is_repair
 from peerupgrade.sim.checks.coverage import Coverage
 from peerupgrade.sim.checks.judging import require
 from peerupgrade.sim.machines import observed
@@ -48,7 +49,12 @@ class LivenessCheck:
                 dead = self._dead_members(world, _decided_s(world, record.master))
                 budget = record.rollout.strategy.budget_for(len(world.store.state.members))
                 # A slot that the store has lost is taken again for a node that is down already.
-                if len(dead) >= budget and record.rollout.turn_of(name) is None:
+                is_down = record.rollout.turn_of(name) is not None
+                members = world.store.state.members
+                repairs = name in members and is_repair(
+                    record.rollout, members[name], members.values()
+                )
+                if len(dead) >= budget and not (is_down or repairs):
                     require(f"S43: {name} gets a slot, although {dead[0]} is dead")
             case Commit(inputs=why), Done() if record and "became unreachable" in why:
                 self._check_blame(world, why.split()[0], _decided_s(world, record.master))

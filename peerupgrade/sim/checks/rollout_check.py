@@ -45,6 +45,7 @@ class RolloutCheck:
             had before the rollout.
         untried: For each machine that starts a new release while the old one still serves, the turn
             and that new release.
+        repairs: The ids of the turns that roll back a broken program, which spend no budget.
         has_lost_slots: Whether the store has ever lost writes that may have included slots.
     """
 
@@ -56,6 +57,7 @@ class RolloutCheck:
     ran_task: dict[str, str] = field(default_factory=dict)
     had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
     untried: dict[str, tuple[str, Version]] = field(default_factory=dict)
+    repairs: set[str] = field(default_factory=set)
     has_lost_slots: bool = False
     liveness: LivenessCheck = field(init=False)
 
@@ -161,6 +163,8 @@ class RolloutCheck:
         progress = machine.node.membership.persisted_state.turn_progress
         if progress is None or not progress.is_out_of_service or progress.step != TurnStep.LEAVE:
             return False
+        if progress.turn in self.repairs:
+            return False
         return not self.has_lost_slots or machine.name in world.store.state.slots
 
     def _take_down(self, machine: Machine) -> None:
@@ -244,6 +248,8 @@ class RolloutCheck:
         ready = {name for name, turn in self.ready.items() if parse_id(turn) > parse_id(rollout.id)}
         ready |= self.liveness.silent_members(world, record.master)  # they are not waited for
         for turn in given:
+            if invariants.is_repair(rollout, members[turn.node], members.values()):
+                self.repairs.add(turn.id)
             if rollout.kind is RolloutKind.DOWNGRADE:
                 require(invariants.older_version_is_safe(record, turn))
             require(invariants.all_have_prepared(rollout, turn, members, ready))
