@@ -565,6 +565,7 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     older = frozenset[str]().union(*(names for version, names in installed if version < highest))
     left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
     older -= expected
+    aborted = last is not None and last.phase is RolloutPhase.ABORTED and last.version == highest
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     for member in groups.by_name(snapshot, older | standby):
         if is_below_acting(record, member):
@@ -576,7 +577,12 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
             downgraded = was_downgrade and last is not None and member.installed == last.version
             blockers.append(
                 members.older_version(
-                    member, highest, since_ms, left_out, was_downgraded=downgraded
+                    member,
+                    highest,
+                    since_ms,
+                    left_out,
+                    was_downgraded=downgraded,
+                    was_aborted=aborted,
                 )
             )
         oldest = min(record.acting, record.data)

@@ -32,15 +32,21 @@ def older_version(
     not_rolled_back: Sequence[str] = (),
     *,
     was_downgraded: bool = False,
+    was_aborted: bool = False,
 ) -> Blocker:
     """A member still has an older release.
 
     `highest` is the newest version that any member has. The remedy depends on the cause. After a
     rollback, `not_rolled_back` names the members that were left at the newer release.
     `was_downgraded` says that this member got its release from a downgrade that has not reached all
-    others.
+    others, and `was_aborted` that the rollout of the newest version was aborted.
     """
     action = f"install {highest} on {member.id}"
+    if was_aborted:
+        action = (
+            f"the rollout of {highest} was aborted; to remove that release: peerupgrade upgrade"
+            " abort --rollback; or roll out one that works: peerupgrade upgrade start VERSION"
+        )
     if not_rolled_back:
         action = (
             "roll out a release that works: peerupgrade upgrade start VERSION; the last rollback"
@@ -59,7 +65,7 @@ def older_version(
         since_ms,
         f"{member.id} has {member.installed} installed, the newest version is {highest}",
         action,
-        may_be_gone=not not_rolled_back and not was_downgraded,
+        may_be_gone=not (not_rolled_back or was_downgraded or was_aborted),
     )
 
 

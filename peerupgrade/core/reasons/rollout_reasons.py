@@ -81,11 +81,14 @@ def how_to_end(rollout: Rollout) -> str:
         case RolloutPhase.ROLLING_BACK:
             first = rollout.turns[:1]
             skip = "".join(f"; or: peerupgrade upgrade skip {turn.node}" for turn in first)
+            if rollout.pause is not None:
+                return f"its rollback is paused; peerupgrade why says how to go on{skip}"
             return f"wait until every node has its previous version{skip}"
         case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
             if rollout.pause is None:
                 return f"{_WAIT}; to stop it: peerupgrade upgrade abort"
-            return "it is paused; to go on: peerupgrade upgrade resume; to end it: upgrade abort"
+            end = abort_command(rollout)
+            return f"it is paused; to go on: peerupgrade upgrade resume; to end it: {end}"
 
 
 def raise_held(record: ClusterRecord) -> Blocker:
@@ -298,6 +301,11 @@ def _decide(name: str, progress: TurnProgress) -> tuple[str, Offer]:
         )
         return text, offers
     text = f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
+    if progress.step is TurnStep.VERIFY and _rollback_offer(progress):
+        text += (
+            f"; after a skip, or an abort without --rollback, {name} gets requests again if its"
+            " health probes pass"
+        )
     return text, offers | _rollback_offer(progress)
 
 

@@ -286,17 +286,21 @@ class NodeUpgrade:
         """Return the version to install if the node's next upgrade is rolled back.
 
         `last` is the progress of the node's previous upgrade. The result is normally the installed
-        version. If the last installation was not completed, it is the version from before that
-        installation, unless that version is below the acting version. For a task, such as a
-        restart, it is the version from before the last upgrade, so that the last upgrade can still
-        be rolled back.
+        version. If the last installation was not completed, or has left the program broken, it is
+        the version from before that installation, unless that is below the acting version. For a
+        task, such as a restart, it is the version from before the last upgrade, so that the last
+        upgrade can still be rolled back.
         """
         installed, record = self.membership.config.installed, self.membership.persisted_state.record
         is_upgraded = last is not None and not last.is_restoring and not last.partly_installed
         is_current = last is not None and last.version.is_same_build(installed)
         if kind.keeps_version and last is not None and is_upgraded and is_current:
             return last.before
-        if last is None or not last.partly_installed or record is None or record.acting is None:
+        if last is None or record is None or record.acting is None:
+            return installed
+        health = self.membership.health
+        is_broken = is_current and health is not None and health.state is HealthState.UNHEALTHY
+        if not (last.partly_installed or is_broken):
             return installed
         earlier = last.version if last.is_restoring else last.before
         return earlier if earlier >= record.acting else installed  # mutant: R40 half
