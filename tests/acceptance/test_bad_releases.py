@@ -11,7 +11,7 @@ import pytest
 from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, until
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.trial]
 
@@ -134,7 +134,7 @@ async def test_bad_releases_cost_no_more_than_the_budget(agents, takes_over):
         async with service.keeps(lowest, then="1.0"):
             await service.begin(version)
             assert await service.outcome() == rolled_back, flaw
-    await eventually(lambda: service.read("told").count("all are rolled back") >= 5)
+    await until(lambda: service.read("told").count("all are rolled back") >= 5)
 
     # This release exits later, on the node that has run it longest.
     async with service.keeps(2, then="1.0"):
@@ -146,9 +146,8 @@ async def test_bad_releases_cost_no_more_than_the_budget(agents, takes_over):
     service.spoil("2.0", "is half installed")
     async with service.keeps(2, then="2.0"):
         await service.begin("2.0")
-        (name,) = await eventually(
-            lambda: [n for n in NAMES if "2.0" in service.read(f"{n}.version")]
-        )
+        await until(lambda: any("2.0" in service.read(f"{name}.version") for name in NAMES))
+        (name,) = set(NAMES) - set(service.in_service())
         agents.signal(name, signal.SIGKILL)
         service.start(name)
         service.spoil("2.0", "")

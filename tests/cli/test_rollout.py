@@ -578,3 +578,18 @@ def test_repeating_a_command_does_not_hide_a_failed_migration(node, run, tmp_pat
     monkeypatch.setenv("PEERUPGRADE_TOKEN", running.token)
     code, _, err = run("fleet", "start", "2.0", "--file", str(file))
     assert (code, "no such column" in err) == (ExitCode.REFUSED, True)
+
+
+@pytest.mark.parametrize(
+    "ended",
+    [
+        None,
+        EndedRollout("4.12", V("2.0"), 1, 2),
+        EndedRollout("4.12", V("2.0"), 1, 2, task="restart"),
+    ],
+)
+def test_a_store_that_may_have_lost_writes_decides_no_wait(node, ended):
+    knows(node, None, rollout_end=ended, identity="another server")
+    assert judge(Goal("4.12"), upgrade_response(node.the_report, None)) is None
+    knows(node, None, rollout_end=ended)
+    assert judge(Goal("4.12"), upgrade_response(node.the_report, None)) is not None

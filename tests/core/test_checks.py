@@ -183,3 +183,15 @@ def test_a_number_out_of_bounds_pauses_the_rollout_with_the_evidence():
     decision = rollout_decision(bad, NOW_MS, ())
     assert decision.kind is DecisionKind.ROLLOUT_PAUSED
     assert decision.inputs.endswith("is unhealthy: errors is 0.5, more than 0.1")
+
+
+@pytest.mark.parametrize("back", [{"rollback": True}, {"skipped": ("a",), "rolling_back": ("a",)}])
+def test_a_node_that_has_failed_its_checks_stays_unhealthy_until_it_is_rolled_back(back):
+    node = judged()
+    node.reconcile(0.0)
+    for call in (1, 2, 3):
+        node.measured(call * 5.0, call, {"errors": Sample(1.0)})
+        node.measure()
+    during(node, replace(ROLLOUT, **back))
+    node.reconcile(20.0)
+    assert node.membership.health.state is UNHEALTHY

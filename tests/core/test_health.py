@@ -300,3 +300,12 @@ def test_a_restart_by_another_tool_is_reported_but_not_that_of_an_upgrade(
     look(made, *[""] * answers)
     made.program_changed(0.0, RESTARTED, "")
     assert made.membership.health.restarts == restarts
+
+
+def test_a_healthy_program_has_a_note_while_its_latest_probe_has_failed():
+    made = prober()
+    made.reset()
+    look(made, "", "", "refused")
+    assert made.membership.health == Health(HEALTHY, "refused")
+    look(made, "")
+    assert made.membership.health == Health(HEALTHY)

@@ -19,7 +19,7 @@ from peerupgrade.core.messages.effects import (
 from peerupgrade.core.messages.inputs import ProgramState, StepOutcome
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.timers import Timers
-from peerupgrade.core.model.member import HealthState, MembershipState
+from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.rollout.members import version_replaced
 from peerupgrade.core.rollout.node_preparation import NodePreparation
@@ -470,3 +470,41 @@ def test_a_program_goes_on_during_the_upgrade_while_it_behaves_as_the_cluster_do
         assert away.is_program_kept == goes_on
     away.disk.saved = replace(memory, turn_progress=None)
     assert not away.is_program_kept, "an operator has taken the node out of service"
+
+
+@pytest.mark.parametrize("abandoned", [False, True])
+def test_an_interrupted_installation_that_has_changed_the_version_is_repeated(abandoned):
+    turns = (replace(TURN, abandoned=abandoned),)
+    known = replace(GIVEN, rollout=replace(GIVEN.rollout, turns=turns))
+    memory, away = PersistedState("t", record=known, turn_progress=INSTALLING), MembershipState.AWAY
+    made = walker(memory, member_state=away, told=away, acknowledged=known)
+    made.membership.config = replace(made.membership.config, installed=V("2.0"))
+    (check,) = made.reconcile(0.0)
+    _, save = made.step_ended(0.0, check.order, StepOutcome.NOT_DONE, "")
+    assert save.state.turn_progress == replace(
+        INSTALLING, partly_installed=True, repeated_attempt=1
+    )
+
+
+def test_a_program_that_is_too_broken_to_be_told_its_version_fails_in_time():
+    memory = PersistedState(
+        "t", record=GIVEN, turn_progress=replace(INSTALLING, step=TurnStep.RETURN)
+    )
+    made = walker(memory, probing=Probing(wait_s=60.0))
+    made.prober.reset()
+    made.membership.switch.version, made.membership.switch.failures = None, 1
+    made.reconcile(0.0)
+    (save,) = made.reconcile(60.0)
+    assert save.state.turn_progress.state is TurnState.FAILED
+
+
+@pytest.mark.parametrize(
+    ("state", "before"), [(HealthState.HEALTHY, "1.5"), (HealthState.UNHEALTHY, "1.0")]
+)
+def test_the_rollback_of_a_fix_passes_over_the_broken_release_before_it(state, before):
+    last = TurnProgress("3.5", V("1.5"), V("1.0"), TurnStep.UNDRAIN, TurnState.ENDED)
+    made = walker(PersistedState("t", record=GIVEN, turn_progress=last))
+    made.membership.config = replace(made.membership.config, installed=V("1.5"))
+    made.membership.health = Health(state)
+    _, save = made.reconcile(0.0)
+    assert save.state.turn_progress.before == V(before)
