@@ -14,6 +14,7 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, ReleaseLock
+from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.testing.memory import MemoryCluster
 
 TTL_S = 1.0
@@ -219,3 +220,29 @@ async def test_servers_in_memory_are_independent():
     cluster.down = True
     assert await locks[0].call(AcquireLock("m1", 60_000)) == UNANSWERED
     assert (await locks[2].call(AcquireLock("n1", 60_000))).granted
+
+
+class BrokenLink(RedisLink):
+    """Fails with each of `errors` once, and then connects."""
+
+    errors = ()
+
+    async def connect(self, **options):
+        if self.errors:
+            raise self.errors.pop(0)
+        return await super().connect(**options)
+
+
+@pytest.mark.asyncio
+async def test_an_outage_is_logged_once_however_its_symptoms_alternate(server, name, caplog):
+    async with server:
+        link = BrokenLink(parse_store_url(server.url), timeout_s=10.0, slot_key="x")
+        lock = RedisLockServer(link, name, ttl_s=600.0, is_store=False)
+        for _ in range(2):
+            caplog.clear()
+            dead = [UnavailableError("no route"), TimeoutError()] * 3
+            link.errors = [*dead, ConfigError("wrong password"), *dead]
+            await answered(lock, ReleaseLock("m1"))
+            await lock.aclose()
+            warnings = [one.message for one in caplog.records if one.levelname == "WARNING"]
+            assert warnings == ["no route", "wrong password"]

@@ -87,7 +87,7 @@ class RedisLockServer:
         self._calling = asyncio.Lock()
         self._closing: set[asyncio.Task[None]] = set()
         self.failure: Failed | None = None
-        self._logged: Failed | None = None
+        self._logged = set[str]()  # the kinds of failure since the last answer
 
     async def call(self, request: LockRequest) -> LockReply:
         """Ask the server once to grant, extend or release the lock that makes a node the master.
@@ -105,7 +105,9 @@ class RedisLockServer:
             # The first call to a distant server spends its time on connecting.
             self._set_failure(Failed(text), is_expected=is_first and self.failure is None)
         else:
-            self.failure = self._logged = None
+            if self._logged:
+                _log.info("The lock server %s answers again.", self._link.url)
+            self.failure, self._logged = None, set()
             return reply
         return LockReply(False, answered=False)
 
@@ -177,9 +179,11 @@ class RedisLockServer:
                 return [token, self._channel]
 
     def _set_failure(self, failure: Failed, *, is_expected: bool = False) -> None:
-        """Remember why the lock server has failed, and log the reason if it is new."""
-        if failure != self._logged and not is_expected:
-            self._logged = failure
+        """Remember why the lock server has failed, and log each kind of failure once per outage."""
+        # The symptoms of a dead machine alternate between time-outs and errors of the network.
+        kind = failure.reason if failure.refused else "unreachable"
+        if kind not in self._logged and not is_expected:
+            self._logged.add(kind)
             _log.warning("%s", failure)
         self.failure = failure
 
