@@ -107,7 +107,5 @@ class Process:
         if not self.is_stopped:
             await self._descendants.end(grace_s=_GRACE_S)
             if self._is_started:
-                with suppress(ProcessLookupError):  # it may have cleared its environment
-                    self._process.kill()
                 await self._process.wait()
             self.is_stopped = True

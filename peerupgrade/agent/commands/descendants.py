@@ -10,6 +10,9 @@ is still found by any of three marks:
 
 A process without any of these marks is not found. Processes of other users are found, but only root
 can end them; an error names those that are left.
+
+The search for these marks reads every process of the machine, which can take seconds if it is busy.
+So the program's process group gets each signal first, and no time limit interrupts a search.
 """
 
 from __future__ import annotations
@@ -17,14 +20,17 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 
 import psutil
 
+from peerupgrade.agent.commands.process_groups import ProcessGroup
 from peerupgrade.errors import ProgramError
-from peerupgrade.runtime.driving.waiters import finishes_within
 
 VARIABLE = "PEERUPGRADE_STARTED_AS"
 _CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"))
@@ -46,6 +52,12 @@ class Descendants:
         self.name = name
         own = _own_cgroup()
         self._cgroup = None if own is None else own / f"peerupgrade-{name}"
+        self._groups: list[ProcessGroup] = []
+        self._known = frozenset[psutil.Process]()  # found before a signal ended their parents
+
+    def add_group(self, pid: int) -> None:
+        """Note the id of a process that was started with these marks, in a session of its own."""
+        self._groups.append(ProcessGroup(pid))
 
     @property
     def variables(self) -> Mapping[str, str]:
@@ -78,13 +90,18 @@ class Descendants:
         return [process for process in processes if session in (None, _session(process))]
 
     def _alive(self) -> list[psutil.Process]:
-        processes = set(_in_cgroup(self._cgroup))
-        for process in psutil.process_iter(["environ"]):
-            if (process.info["environ"] or {}).get(VARIABLE) == self.name:
-                processes.add(process)
-        for process in tuple(processes):
-            with suppress(psutil.Error):
-                processes.update(process.children(recursive=True))
+        found = [*_in_cgroup(self._cgroup), *filter(psutil.Process.is_running, self._known)]
+        children = defaultdict[int, list[psutil.Process]](list)
+        for process in psutil.process_iter():
+            with suppress(psutil.Error, OSError):
+                children[process.ppid()].append(process)
+            with suppress(psutil.Error, OSError):
+                if process.environ().get(VARIABLE) == self.name:
+                    found.append(process)
+        processes = set[psutil.Process]()
+        while found:
+            processes.add(process := found.pop())
+            found += children.pop(process.pid, ())
         return sorted(
             (process for process in processes if _is_running(process)),
             key=lambda process: process.pid,
@@ -108,16 +125,11 @@ class Descendants:
             StillRunningError: Some processes cannot be ended.
         """
         if grace_s:
-            stopped = set[psutil.Process]()
-
-            def stop_once(process: psutil.Process) -> None:
-                if process not in stopped:  # signal each once; new ones may appear while we wait
-                    stopped.add(process)
-                    process.send_signal(stop_signal)
-
-            await finishes_within(self.gone(session, stop_once), grace_s)
-        await finishes_within(self.gone(session, psutil.Process.kill), _KILL_S)
-        left = await self.alive(session)
+            await self._ask_to_stop(session, stop_signal, grace_s)
+        self._signal_groups(session, signal.SIGKILL)
+        if left := await self.alive(session):
+            _each(left, psutil.Process.kill)
+            left = await self._wait(session, _KILL_S, psutil.Process.kill)
         if left:
             raise StillRunningError(
                 f"these processes cannot be ended: {_names(left)}",
@@ -125,29 +137,54 @@ class Descendants:
             )
         self.close()
 
+    async def _ask_to_stop(self, session: int | None, number: int, grace_s: float) -> None:
+        """Signal each process once, because many servers drop their requests at a second signal."""
+        self._signal_groups(session, number)
+        left = await self.alive(session)
+        asked = {process for process in left if any(group.has(process) for group in self._groups)}
+
+        def ask_once(process: psutil.Process) -> None:
+            if process not in asked:  # new ones may appear while we wait
+                asked.add(process)
+                process.send_signal(number)
+
+        if left:
+            _each(left, ask_once)
+            await self._wait(session, grace_s, ask_once)
+
+    def _signal_groups(self, session: int | None, number: int) -> None:
+        for group in self._groups:
+            if session in (None, group.id):
+                self._known = self._known.union(group.family())
+                group.send_signal(number)
+
     def kill(self) -> None:
         """Send SIGKILL to the program and all its descendants, without waiting."""
+        self._signal_groups(None, signal.SIGKILL)
         _each(self._alive(), psutil.Process.kill)
 
-    async def gone(
-        self, session: int | None = None, send: Callable[[psutil.Process], None] | None = None
-    ) -> None:
-        """Wait until the program and all its descendants have ended.
+    async def gone(self, session: int) -> None:
+        """Wait until the program's processes in a Unix session have ended.
 
-        Args:
-            session: If given, only the processes of this Unix session count. That leaves out
-                daemons, which start a session of their own.
-            send: Is called with each remaining process at every poll, to send it a signal.
+        That leaves out daemons, which start a session of their own.
         """
+        await self._wait(session, inf, lambda _process: None)
+
+    async def _wait(
+        self, session: int | None, limit_s: float, send: Callable[[psutil.Process], None]
+    ) -> list[psutil.Process]:
+        """Call `send` with each process at every poll; return those that outlast `limit_s`."""
         pause_s, longest_s = _POLL_S
-        while left := await self.alive(session):
-            if send is not None:
-                _each(left, send)
+        deadline_s, is_last = time.monotonic() + limit_s, False
+        while (left := await self.alive(session)) and not is_last:
+            _each(left, send)
             await asyncio.sleep(pause_s)
-            pause_s = min(longest_s, pause_s * 2)
+            pause_s, is_last = min(longest_s, pause_s * 2), time.monotonic() >= deadline_s
+        return left
 
     def close(self) -> None:
-        """Remove the Linux cgroup that held the program's processes, unless a process remains."""
+        """Forget the program's processes, and remove their Linux cgroup unless one remains."""
+        self._groups, self._known = [], frozenset()
         if self._cgroup is not None:
             with suppress(OSError):
                 self._cgroup.rmdir()

@@ -87,7 +87,7 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
             die()
 
     async def start(*words: str) -> Process:
-        return await asyncio.create_subprocess_exec(
+        process = await asyncio.create_subprocess_exec(
             *words,
             stdin=DEVNULL,
             stdout=stdout,
@@ -104,6 +104,8 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
                 **descendants.variables,
             },
         )
+        descendants.add_group(process.pid)
+        return process
 
     try:
         try:

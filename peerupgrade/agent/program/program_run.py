@@ -201,6 +201,7 @@ class ProgramStarter:
         mark = next(
             (candidate for candidate in self._marks if candidate.name == found.mark), self._marks[0]
         )
+        mark.add_group(found.pid)
         process, output = AdoptedProcess(found.pid), ProgramOutput.adopted(found.output_fd)
         where = self.where(found.versions[0])
         return ProgramRun(where, process, found.versions, output, mark, self._sockets)
