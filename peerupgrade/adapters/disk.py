@@ -6,7 +6,8 @@ synchronous write. (A new file would need three: for its data, its metadata and 
 the machine crashes during the write, that slot is unreadable and the other one is used.
 
 A process starts with a new file. It also creates a new one after an error, because the contents of
-the old one are then unknown.
+the old one are then unknown. If the disk has no room for its first file, a process continues the
+file of its predecessor, so that the node and its program can still start.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import shlex
 import struct
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -99,6 +101,13 @@ def read_state(directory: Path) -> PersistedState:
             f"{path} cannot be read ({error.strerror})",
             hint="check its permissions and the disk",
         ) from error
+    return _newest(path, data, read)[1]
+
+
+def _newest(
+    path: Path, data: bytes, read: Callable[[bytes], PersistedState]
+) -> tuple[int, PersistedState]:
+    """Return the number and the state of the last complete save in the contents of a file."""
     slot_bytes, rest = divmod(len(data), 2)
     if rest or slot_bytes % _BLOCK_BYTES or not slot_bytes:
         raise DataError(f"{path} is truncated", hint=RESTORE_HINT)
@@ -110,7 +119,7 @@ def read_state(directory: Path) -> PersistedState:
             errors.append(error)
     if not saved:
         raise DataError(f"{path}: {errors[0]}") from errors[0]
-    return max(saved, key=lambda numbered: numbered[0])[1]
+    return max(saved, key=lambda numbered: numbered[0])
 
 
 def is_in_use(directory: Path) -> bool:
@@ -154,7 +163,7 @@ class FileDisk:
         self._path = directory / _FILE
         self._fd: int | None = None  # None: the next save creates a new file
         self._number = 0  # of the last save
-        self._slot_bytes = 0
+        self._slot_bytes = 0  # until the first attempt to save
         self._directory_fd = open_state_directory(directory)
         try:
             # The kernel releases the lock when the process ends.
@@ -182,16 +191,43 @@ class FileDisk:
         """
         payload = persisted_to_bytes(state)
         try:
-            if self._fd is None or _OVERHEAD_BYTES + len(payload) > self._slot_bytes:
+            if not self._slot_bytes:
+                self._save_first(payload)
+            elif not self._overwrite(payload):
                 self._create(payload)
-            else:
-                number, size_bytes = self._number + 1, self._slot_bytes
-                _write(self._fd, _slot(number, payload, size_bytes), number % 2 * size_bytes)
-                self._number = number
         except OSError as error:
             self._close_file()
             where = f"{error.strerror} ({self._path.parent})"
             raise OSError(error.errno, where) from error
+
+    def _overwrite(self, payload: bytes) -> bool:
+        """Write to the older slot; return False if no file is open, or the payload is too large."""
+        number, size_bytes = self._number + 1, self._slot_bytes
+        if self._fd is None or _OVERHEAD_BYTES + len(payload) > size_bytes:
+            return False
+        _write(self._fd, _slot(number, payload, size_bytes), number % 2 * size_bytes)
+        self._number = number
+        return True
+
+    def _save_first(self, payload: bytes) -> None:
+        try:
+            self._create(payload)
+        except OSError as error:
+            self._close_file()
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                with suppress(OSError, DataError):  # the full disk is the error to report
+                    self._reopen()
+                    if self._overwrite(payload):
+                        return
+            raise
+
+    def _reopen(self) -> None:
+        """Continue the file of an earlier process."""
+        data = bounded.file_bytes(self._path, _FILE_BYTES_MAX)
+        self._number, _ = _newest(self._path, data, persisted_from_bytes)
+        self._slot_bytes = len(data) // 2
+        os.fsync(self._directory_fd)  # the last rename of the file may not be durable yet
+        self._fd = os.open(self._path, os.O_WRONLY | os.O_DSYNC)
 
     def _create(self, payload: bytes) -> None:
         """Replace the state file by a new one that holds the payload.

@@ -1,5 +1,6 @@
 """A node's own memory."""
 
+import errno
 import fcntl
 import os
 import stat
@@ -150,18 +151,33 @@ time.sleep(60)
             disk.close()
             disk = FileDisk(tmp_path / "a")
 
+        number = errno.EIO if call == "replace" else errno.ENOSPC
+
         def fail(*_):
-            raise OSError(28, "No space left on device")
+            raise OSError(number, os.strerror(number))
 
         with monkeypatch.context() as patch:
             patch.setattr(*((type(tmp_path), call) if call == "replace" else (os, call)), fail)
             if first or call == "pwrite":
-                with pytest.raises(OSError, match=f"No space left on device .{tmp_path / 'a'}"):
+                with pytest.raises(OSError, match=f"{os.strerror(number)} .{tmp_path / 'a'}"):
                     disk.save(PersistedState())
                 assert disk.load() == MEMORY
         disk.save(PersistedState("after"))
         assert disk.load() == PersistedState("after")
         disk.close()
+
+    @pytest.mark.parametrize("saves", [1, 2, 3])
+    def test_without_room_for_a_new_file_the_old_one_goes_on(self, tmp_path, monkeypatch, saves):
+        def fail(*_):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        for process in ("first", "second", "third"):
+            disk = FileDisk(tmp_path)
+            for number in range(saves):
+                disk.save(PersistedState(f"{process} {number}"))
+                assert disk.load() == PersistedState(f"{process} {number}")
+            disk.close()
+            monkeypatch.setattr("peerupgrade.adapters.disk.open_draft", fail)
 
     def test_a_write_that_ends_in_the_middle_is_a_failure(self, tmp_path, monkeypatch):
         disk, pwrite = FileDisk(tmp_path / "a"), os.pwrite

@@ -29,7 +29,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 from peerupgrade.adapters.clock import BoottimeClock
@@ -52,6 +52,7 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, DiskError, PeerUpgradeError, ProgramError
+from peerupgrade.reading import bounded
 from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import (
@@ -202,11 +203,13 @@ class Supervisor:
 
     def set_acting(self, version: str, _previous: str | None) -> None:
         """Write a new acting version to the program's version file, before the node switches."""
-        self._acting = version
         self._write_acting(version)
-        self._told = version
+        self._acting = self._told = version
 
     def _write_acting(self, version: str) -> None:
+        with suppress(OSError):  # on a full disk, the program must still be able to start
+            if bounded.file_bytes(self._acting_file) == f"{version}\n".encode():
+                return
         try:
             replace_text(self._acting_file, f"{version}\n")
         except OSError as error:
@@ -501,7 +504,8 @@ class Supervisor:
         finally:
             self._run = self._versions = self._adopted = None
             if self._unstoppable is None:
-                self._record.unlink(missing_ok=True)
+                with suppress(OSError):  # the next agent ignores a process that has ended
+                    self._record.unlink()
             self._check()
 
     async def _until_ended(self, run: ProgramRun) -> None:
