@@ -11,6 +11,7 @@ import os
 import re
 import sys
 from collections.abc import Sequence
+from contextvars import ContextVar
 from itertools import takewhile
 from typing import TYPE_CHECKING, Any, get_args
 
@@ -43,6 +44,8 @@ _MEANT = {
     "upgrade stop": "upgrade pause, or upgrade abort",
 }
 _SKIP, _BETWEEN = "--skip", "\0"  # no argument of a process can contain a NUL
+# The whole command line, because the parser shows `_to_value` only one argument.
+_WORDS = ContextVar[Sequence[str]]("words", default=())
 _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 EXIT_CODES = {code: code.meaning for code in ExitCode}
 
@@ -55,6 +58,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     buffer_stdout()
     keep_options({})
     words = list(sys.argv[1:] if argv is None else argv)
+    _WORDS.set(words)
     if words[:1] == ["node"] and IS_POSIX:
         from peerupgrade.agent.program.signals import hold_requests
 
@@ -202,8 +206,12 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
     """
     from cyclopts import convert
 
+    from peerupgrade.cli.options.empty import check_not_empty
     from peerupgrade.reading.texts import variable
 
+    for token in tokens:
+        if token.source == "cli":
+            check_not_empty(_WORDS.get(), token.keyword, token.value)
     tokens = [
         token.evolve(value=variable(token.keyword))
         if token.keyword and token.source == "env"

@@ -137,3 +137,10 @@ def test_it_notices_a_node_that_starts_during_the_question(run, clusters, monkey
     started[0].close()
     assert "still runs on n2" in err
     assert (clusters / "default" / "n1" / "state").exists()
+
+
+@pytest.mark.parametrize(
+    "empty", [("--cluster", ""), ("--cluster=",), ("--config", ""), ("--config", " ")]
+)
+def test_an_empty_option_does_not_select_the_default_cluster(run, clusters, empty):
+    assert "is empty" in refused(run, clusters, *empty, "--yes")
