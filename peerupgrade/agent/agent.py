@@ -57,6 +57,7 @@ from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.agent.steps import TurnSteps, load_steps, version_reader, with_commands
 from peerupgrade.agent.upgrading.acting_command import ActingCommand
 from peerupgrade.agent.upgrading.hook_commands import HookCommand
+from peerupgrade.agent.upgrading.slot_drain import SlotDrain
 from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.agent.upgrading.tasks import with_tasks
 from peerupgrade.api.listener import Listener, open_listener
@@ -300,21 +301,26 @@ class Agent:
             if url:
                 log.info("%s: The HTTP interface listens at %s", self._node.settings.name, url)
             self._report_to_service_manager(stack)
+            slot_drain = SlotDrain(self._node, self._turn_steps, state_directory(self.settings))
             if self._program is not None:
+                slot_drain.start()
                 self._program.start(self._node, url)
                 stack.push_async_callback(self._program.stop)
-            if signal.SIGHUP in self._early_signals:
-                self._hang_up()
-            if signal.SIGUSR2 in self._early_signals:
-                self._in_background(self._replace)
+            self._handle_early_signals()
             if self._first_signal is not None:  # only an admitted node can leave the cluster
                 await finishes_within(self._node.wait_admitted(), self.settings.stop_timeout_s)
             gc.freeze()  # long-lived objects: scanning them would take as long as a raise
-            await self._until_end()
+            try:
+                await self._until_end()
+            finally:
+                await slot_drain.stop()
             if self._is_replaced and self._first_signal is None:
                 stack.pop_all()
                 await self._hand_over(url)
             self._service_manager.notify(STOPPING="1", STATUS="stopping")
+            if self._program is not None:
+                stop_s = self._own.run_stop_s + self.settings.stop_timeout_s
+                await slot_drain.drain(self._service_manager, self._own.step_timeout_s + stop_s)
         log.info("%s: The agent has stopped.", self._node.settings.name)
         return ExitCode.OK
 
@@ -478,6 +484,12 @@ class Agent:
         for number in signals.REQUESTS:  # remembered until the node has started and can handle them
             signals.catch_signal(number, partial(self._early_signals.add, number))
         signals.release_signals()
+
+    def _handle_early_signals(self) -> None:
+        if signal.SIGHUP in self._early_signals:
+            self._hang_up()
+        if signal.SIGUSR2 in self._early_signals:
+            self._in_background(self._replace)
 
     def _stop(self, number: signal.Signals) -> None:
         """Stop gracefully on the first signal, and immediately on the second.

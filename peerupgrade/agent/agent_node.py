@@ -20,11 +20,13 @@ from peerupgrade.core.messages.inputs import (
     ProgramChanged,
     ProgramState,
 )
+from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.operators.failing_commands import report_failing_commands
 from peerupgrade.runtime.operators.receivers import Notifying
@@ -48,6 +50,9 @@ class AgentNode(Node):
         continues: Whether the program is already running, because an earlier agent started it.
         read_store: Reads the URL of the store again, in case its password has changed.
         connect: Opens the node's connections. Tests replace it.
+
+    Attributes:
+        drains_to_stop: Whether the agent has begun to drain the program, in order to stop.
     """
 
     def __init__(
@@ -65,6 +70,7 @@ class AgentNode(Node):
         self._internals.after_start.append(self._start_tasks)
         self._read_labels: ReadLabels | None = None
         self._read: Mapping[str, str] = {}  # labels with the values that were read last
+        self.drains_to_stop = False
 
     def supervise(self, supervision: Supervision) -> None:
         """Tell the node, before it starts, that the agent runs the program itself.
@@ -195,8 +201,10 @@ class AgentNode(Node):
 
         That begins with the upgrade's drain step. But while this step reports that it is waiting,
         for example for Kubernetes to allow an eviction, the node still serves and the result is
-        False.
+        False. It is also True once the agent drains the program for a planned stop.
         """
+        if self.drains_to_stop:
+            return True
         progress = self._internals.membership.persisted_state.turn_progress
         if progress is None or progress.state is not TurnState.RUNNING:
             return False
@@ -208,6 +216,36 @@ class AgentNode(Node):
         """True while the node waits to be admitted again at the end of its upgrade."""
         progress = self._internals.membership.disk.newest.turn_progress
         return progress is not None and progress.step is TurnStep.RETURN and not progress.is_over
+
+    async def has_slot_of_operator(self) -> bool:
+        """Ask the store whether an operator or a script holds the slot of this node.
+
+        Raises:
+            UnavailableError: The store does not answer.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.settings.stop_timeout_s):
+                reply = await self._internals.started.ports.store.call(ReadSnapshot())
+            if isinstance(reply, SnapshotRead):
+                slot = reply.snapshot.slots.get(self.settings.name)
+                return slot is not None and not slot.rollout_id
+        raise UnavailableError("the store does not say whether the slot of this node is taken")
+
+    async def wait_undrain_due(self) -> bool:
+        """Wait until a program that was drained for a planned stop is healthy, and return True.
+
+        Return False as soon as a rollout has drained the node, which then decides when to undrain.
+        """
+        membership, prober = self._internals.membership, self._internals.started.core.prober
+
+        def is_in_turn() -> bool:
+            progress = membership.persisted_state.turn_progress
+            return progress is not None and progress.state is not TurnState.ENDED
+
+        await self._internals.wait_until(
+            lambda: is_in_turn() or prober.is_only_drained(membership.now_s)
+        )
+        return not is_in_turn()
 
     def on_change(self, callback: Callable[[], None]) -> None:
         """Call `callback()` whenever the state of the node may have changed."""

@@ -66,14 +66,23 @@ async def take_slot(
     slot, lasts until it is returned. If the same operator asks again, it is granted again. Nodes
     that are down for other reasons count towards --budget.
 
+    If you then stop an agent that runs the program, it runs the drain step first, and the undrain
+    step when the program is healthy again. If you stop the program in any other way, drain it
+    yourself.
+
     Examples:
         peerupgrade slot take n3 --wait
-        systemctl restart myapp
+        systemctl restart peerupgrade
         peerupgrade slot return n3 --wait
     """
     client, operator = connect(target), author(by)
     await _granted(lambda: client.take_slot(name=name, by=operator, budget=budget), wait=wait)
     target.print_outcome(client, f"{name} may be taken down")
+    if not target.as_json:
+        print_message(
+            "It is not drained yet. Stop the agent that runs its program, which drains it first,"
+            " or drain it yourself."
+        )
 
 
 @command("slot return", responds="return_slot")

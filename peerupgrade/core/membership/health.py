@@ -39,6 +39,7 @@ from peerupgrade.wording.sentences import explained
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
+_DRAINED = "it was drained for a planned stop, and its undrain step has not succeeded yet"
 _NOTE_CHARS_MAX = 400
 _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
 
@@ -114,6 +115,7 @@ class Prober:
     _last_exit: str = ""
     _reported_s: float = 0.0
     _judged: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # the result of the checks
+    _is_drained: bool = False  # for a planned stop of its agent
 
     @property
     def wait_s(self) -> float | None:
@@ -205,6 +207,9 @@ class Prober:
 
         After an unexpected exit, `detail` says how the program exited.
         """
+        if state is ProgramState.DRAINED or state is ProgramState.UNDRAINED:
+            self._is_drained = state is ProgramState.DRAINED
+            return self._check_program(now)
         if state is ProgramState.RESTARTED:
             if not self._has_answered or self.membership.operating is None:
                 return []  # its own upgrade has restarted it
@@ -279,6 +284,10 @@ class Prober:
         """Return why the program is not healthy, even if the store has not been told yet."""
         return self._current_health(now).note
 
+    def is_only_drained(self, now: float) -> bool:
+        """True if the program was drained for a planned stop, and is healthy apart from that."""
+        return self.newest_note(now) == _DRAINED
+
     def _current_health(self, now: float) -> Health:
         """Return the program's health: the worst result of its uptime, probes and checks.
 
@@ -288,6 +297,8 @@ class Prober:
         results = [self._program_health(now), self._judged]
         if self.probing is not None:
             results.append((self._probe_state, self._probe_note))
+        if self._is_drained:  # it comes last, so it is shown only if all else is healthy
+            results.append((HealthState.UNKNOWN, _DRAINED))
         state, note = max(results, key=lambda source: WORSE[source[0]])
         if state is HealthState.HEALTHY:
             note = self._probe_error if self._failures else ""

@@ -224,12 +224,14 @@ class ChecksMeasured(Struct, frozen=True):
 
 
 class ProgramState(StrEnum):
-    """What happened to the program that an agent runs: started, exited, stopped or restarted."""
+    """What happened to the program that an agent runs or watches."""
 
     STARTED = "started"
     EXITED = "exited"  # unexpectedly, or it could not be started
     STOPPED = "stopped"  # by the agent
     RESTARTED = "restarted"  # by another tool, and it answers again
+    DRAINED = "drained"  # for a planned stop of its agent, not by a rollout
+    UNDRAINED = "undrained"
 
 
 class ProgramChanged(Struct, frozen=True):

@@ -1,0 +1,148 @@
+"""The guide's "Take a node down yourself", with the service of its tutorial."""
+
+import asyncio
+import signal
+import socket
+import sys
+from collections import Counter
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+import pytest_asyncio
+
+from peerupgrade.errors import ExitCode
+from tests.support.waiting import eventually, until
+
+pytestmark = pytest.mark.asyncio
+
+SERVER = Path(__file__).with_name("server.py")
+STEPS = """
+echo $PEERUPGRADE_STEP >>steps
+test ! -e $PEERUPGRADE_STEP.fails
+case $PEERUPGRADE_STEP in
+drain) rm -f ready; while test -e busy; do sleep 0.01; done ;;
+undrain) touch ready ;;
+esac
+"""
+
+
+class Service:
+    """One agent with a server, which gets requests while the file `ready` exists."""
+
+    def __init__(self, agents):
+        self.agents, self.home, self.answers = agents, agents.directory, Counter()
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.port = free.getsockname()[1]
+        (self.home / "steps.sh").write_text(STEPS)
+        for name in ("ready", "steps"):
+            (self.home / name).touch()
+
+    def start(self):
+        self.agents.start(
+            "a",
+            cwd=self.home,
+            on_stop="stay",
+            run=f"{sys.executable} {SERVER} {self.port} 1.0 none 0",
+            health_url=f"http://127.0.0.1:{self.port}/",
+            health_command="test ! -e sick",
+            health_interval_s="0.2",
+            drain_command="sh -e steps.sh",
+            undrain_command="sh -e steps.sh",
+        )
+
+    async def stop(self):
+        self.agents.signal("a", signal.SIGTERM)
+        assert await asyncio.to_thread(self.agents.running["a"].wait, 120) == 0
+
+    async def succeeds(self, line):
+        return (await self.agents.ask("a", *line.split()))[0] == ExitCode.OK
+
+    async def has_health(self, state):
+        member = (await self.agents.members("a")).get("a")
+        return member and member["operating"] and member["health"]["state"] == state
+
+    def steps(self):
+        return (self.home / "steps").read_text().split()
+
+    def request(self):
+        (self.home / "busy").touch()
+        try:
+            if (self.home / "ready").exists():
+                with urlopen(f"http://127.0.0.1:{self.port}/", timeout=60) as page:
+                    self.answers[page.read().decode()] += 1
+        except OSError:
+            self.answers["failed"] += 1
+        (self.home / "busy").unlink()
+
+
+@pytest_asyncio.fixture
+async def service(agents):
+    service = Service(agents)
+    service.start()
+    await eventually(lambda: service.has_health("healthy"))
+    assert await service.succeeds("slot take a --wait")
+    return service
+
+
+async def test_the_recipe_loses_no_request(service):
+    async def load():
+        while True:
+            await asyncio.to_thread(service.request)
+            await asyncio.sleep(0.002)
+
+    client = asyncio.create_task(load())
+    await until(lambda: service.answers.total() > 20)
+    await service.stop()
+    service.start()
+    await eventually(lambda: service.succeeds("slot return a"))
+    steps, before = service.steps(), service.answers.total()
+    await until(lambda: service.answers.total() > before + 20)
+    client.cancel()
+    assert (service.answers["failed"], steps) == (0, ["drain", "undrain"])
+
+
+@pytest.mark.trial
+async def test_a_stop_without_a_slot_runs_no_step(service):
+    assert await service.succeeds("slot return a --unused")
+    await service.stop()
+    assert service.steps() == []
+
+
+@pytest.mark.trial
+async def test_the_slot_is_kept_until_the_program_is_healthy_and_undrained(service):
+    for name in ("drain.fails", "undrain.fails", "sick"):
+        (service.home / name).touch()
+    await service.stop()
+    service.start()
+    await eventually(lambda: service.has_health("unhealthy"))
+    await service.agents.replace("a")
+    await eventually(lambda: service.has_health("unhealthy"))
+    assert service.steps() == ["drain"]
+    (service.home / "sick").unlink()
+    await until(lambda: service.steps().count("undrain") > 1)
+    assert not await service.succeeds("slot return a")
+    (service.home / "undrain.fails").unlink()
+    await eventually(lambda: service.succeeds("slot return a"))
+
+
+@pytest.mark.trial
+async def test_a_rollout_takes_over_a_node_that_was_left_drained(service):
+    await service.stop()
+    (service.home / "sick").touch()
+    (service.home / "steps.sh").write_text(STEPS + "rm -f sick")
+    service.start()
+    await eventually(lambda: service.has_health("unhealthy"))
+    assert await service.succeeds("slot return a --unused")
+    assert await service.succeeds("restart --soak 0s --wait --timeout 1m")
+    assert service.steps() == ["drain", "drain", "undrain"]
+
+
+@pytest.mark.trial
+async def test_without_the_store_a_node_is_undrained_and_can_stop(service, store):
+    await service.stop()
+    await store.stop()
+    service.start()
+    await until((service.home / "ready").exists)
+    await service.stop()
+    assert "is not drained" in (service.home / "a.log").read_text()
