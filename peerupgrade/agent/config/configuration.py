@@ -44,6 +44,7 @@ from peerupgrade.settings import Settings
 _log = logging.getLogger(__name__)
 
 DEFAULT_FILE = "peerupgrade.toml"
+FILE_OF_THE_UNIT = "/etc/peerupgrade/peerupgrade.toml"
 _OF_THE_STORE = ("store", "cluster", "lock_servers", "lock_ttl_s", "min_replicas", "quarantine_s")
 # Groups of settings in the order of `--help`, the most used ones first.
 _GROUPS = (
@@ -140,6 +141,8 @@ class Configuration:
         if "name" in self.node or self.value("ephemeral") or self.value("observer"):
             return []
         hint = "give --name, PEERUPGRADE_NAME, or name above the tables of a TOML file"
+        if not self.node and os.access(FILE_OF_THE_UNIT, os.F_OK):
+            hint += f"; for the settings of the unit, add --config {FILE_OF_THE_UNIT}"
         return [ConfigError("the node has no name", hint=hint)]
 
 

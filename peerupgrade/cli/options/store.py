@@ -10,14 +10,16 @@ from pathlib import Path
 from typing import Any
 
 from peerupgrade.adapters.redis.url import parse_store_url
-from peerupgrade.agent.config.configuration import DEFAULT_FILE, read_store_settings
+from peerupgrade.agent.config.configuration import (
+    DEFAULT_FILE,
+    FILE_OF_THE_UNIT,
+    read_store_settings,
+)
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
 from peerupgrade.reading.texts import variable
 from peerupgrade.runtime.resources.connections import place_of
 from peerupgrade.runtime.visitor import Visitor
-
-_OF_THE_UNIT = "/etc/peerupgrade/peerupgrade.toml"
 
 
 def visit_given(store: str, cluster: str) -> Visitor:
@@ -67,8 +69,8 @@ def _configured(cluster: str) -> dict[str, Any]:
     """Read the settings as `peerupgrade node` does; without any, read those of the systemd unit."""
     settings = read_store_settings()
     has_own = "store" in settings or variable("PEERUPGRADE_CONFIG") or Path(DEFAULT_FILE).exists()
-    if not has_own and os.access(_OF_THE_UNIT, os.R_OK):
-        settings = read_store_settings(_OF_THE_UNIT)
+    if not has_own and os.access(FILE_OF_THE_UNIT, os.R_OK):
+        settings = read_store_settings(FILE_OF_THE_UNIT)
     own = settings.setdefault("cluster", "default")
     if cluster not in ("", own) and "store" in settings:
         return {"store": settings["store"], "cluster": cluster}  # it may have other lock servers
