@@ -42,7 +42,7 @@ def test_the_units_run_a_program_and_upgrade_a_service(tmp_path):
         sys.base_prefix,
         packages,
     ]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
     if done.returncode == NOT_POSSIBLE:
         pytest.skip(f"no systemd can be started here: {done.stdout[-300:]}")
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-1000:]

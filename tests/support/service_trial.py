@@ -17,6 +17,8 @@ useradd --system peerupgrade
 mkdir -p /opt/myapp $units/peerupgrade.service.d
 peerupgrade init /etc/peerupgrade --name n1 --installed-command "echo 1.0" --run "sleep 1000"
 echo "quarantine_s = 0" >>/etc/peerupgrade/peerupgrade.toml
+peerupgrade node --check 2>&1 | grep 'add --config /etc/peerupgrade/peerupgrade.toml'
+peerupgrade node --check --config /etc/peerupgrade/peerupgrade.toml
 sed 's#/srv/python/bin/python3 -m peerupgrade#/opt/peerupgrade/bin/peerupgrade#' \
     /etc/peerupgrade/peerupgrade.service >$units/peerupgrade.service
 printf '[Service]\nWatchdogSec=1\n' >$units/peerupgrade.service.d/impatient.conf
@@ -75,11 +77,85 @@ printf 'Host n2\n HostName 127.0.0.1\n Port 2222\n StrictHostKeyChecking accept-
     >/root/.ssh/config
 /usr/sbin/sshd -o UsePAM=no -p 2222 -h /root/.ssh/id_ed25519
 printf '#!/bin/sh\necho "$@" >/srv/shared/pip\n' >/opt/peerupgrade/bin/pip # there is no network
-chmod 755 /opt/peerupgrade/bin/pip
+sed 's/ -m peerupgrade//' /opt/peerupgrade/bin/peerupgrade >/opt/peerupgrade/bin/python
+chmod 755 /opt/peerupgrade/bin/pip /opt/peerupgrade/bin/python
 printf 'installed = "2.0"\nquarantine_s = 0\non_stop = "stay"\n' >/srv/shared/settings.toml
 touch /srv/shared/any.whl
 HOME=/root ./install-on-hosts /srv/shared/any.whl /srv/shared/settings.toml n2
 grep -- 'install --quiet ./any.whl' /srv/shared/pip
 until_shown 'reported by n2' peerupgrade status
 test $(stat -c %U%a /etc/peerupgrade/peerupgrade.toml) = peerupgrade600
+
+# --- updates over SSH, while a client calls the program
+update() { HOME=/root ./install-on-hosts /srv/shared/any.whl /srv/shared/settings.toml n2; }
+peerupgrade exclude n1 --confirm-stopped --reason "it would spend the budget"
+chown peerupgrade /opt/myapp
+cat >/opt/myapp/start <<'END'
+test "$1" != typo || exit 2
+set -e
+cd /opt/myapp
+mkdir -p release && echo code >release/app && chown peerupgrade release/app
+/opt/peerupgrade/bin/python -c 'import socket; socket.if_nameindex()' # needs netlink
+exec /opt/peerupgrade/bin/python -m http.server --bind 127.0.0.1 8000 2>/dev/null
+END
+cat >>/srv/shared/settings.toml <<END
+run = "sh /opt/myapp/start first"
+health_url = "http://127.0.0.1:8000/"
+health_interval_s = 0.5
+healthy_after_s = 1
+drain_command = "flock /opt/myapp sh -c 'rm -f /opt/myapp/ready; sleep 6'"
+undrain_command = "touch /opt/myapp/ready"
+END
+mkdir $units/peerupgrade.service.d
+printf '[Service]\nTimeoutStopSec=5\n' >$units/peerupgrade.service.d/shorter-than-the-drain.conf
+update
+setpriv --reuid nobody --regid nogroup --clear-groups sh -euc '
+    cat /opt/myapp/release/app
+    test -z "$(find /etc/peerupgrade /var/lib/peerupgrade /run/peerupgrade -type f -readable)"'
+
+touch /opt/myapp/ready
+/opt/peerupgrade/bin/python - >/srv/shared/answers <<'END' &
+import fcntl, os, time, urllib.request
+balancer = os.open("/opt/myapp", os.O_RDONLY)
+while True:
+    fcntl.flock(balancer, fcntl.LOCK_EX)
+    if os.path.exists("/opt/myapp/ready"):
+        try:
+            print(urllib.request.urlopen("http://127.0.0.1:8000/").status, flush=True)
+        except OSError as error:
+            print(error, flush=True)
+    fcntl.flock(balancer, fcntl.LOCK_UN)
+    time.sleep(0.01)
+END
+client=$!
+server() { pgrep -u peerupgrade -f http.server; }
+
+# An update of the agent keeps the program, and the owner of the settings.
+program=$(server)
+chown root:peerupgrade /etc/peerupgrade/peerupgrade.toml
+chmod 640 /etc/peerupgrade/peerupgrade.toml
+echo 'zone = "north"' >>/srv/shared/settings.toml
+update
+peerupgrade members --json | grep north
+test $(stat -c %U:%G%a /etc/peerupgrade/peerupgrade.toml) = root:peerupgrade640
+
+# Settings that the agent rejects, or with which the program fails, are taken back.
+cp /etc/peerupgrade/peerupgrade.toml /srv/shared/good.toml
+sed -i s/zone/zome/ /srv/shared/settings.toml
+update && exit 1
+test "$(server)" = "$program"
+sed -i 's/zome/zone/; s/first/typo/' /srv/shared/settings.toml
+update && exit 1
+cmp /etc/peerupgrade/peerupgrade.toml /srv/shared/good.toml
+test -e /opt/myapp/ready
+
+# The guide's "Take a node down yourself".
+peerupgrade slot take n2
+systemctl restart peerupgrade
+peerupgrade slot return n2 --wait
+test -e /opt/myapp/ready
+journalctl -u peerupgrade | grep 'stop-sigterm.*timed out' && exit 1
+kill $client
+sort /srv/shared/answers | uniq -c
+test "$(sort -u /srv/shared/answers)" = 200
 """
