@@ -18,7 +18,7 @@ from tests.core.builders import V, record
 from tests.support.values import replace
 
 UNKNOWN, HEALTHY, UNHEALTHY = HealthState
-STARTED, EXITED, STOPPED, RESTARTED = ProgramState
+STARTED, EXITED, STOPPED, RESTARTED, *_ = ProgramState
 
 
 def prober(**changes):
