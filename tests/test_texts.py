@@ -38,6 +38,8 @@ OWN_FILES = {
     "agent/steps/packages.py": "what Python has written about an environment",
     "agent/commands/command_runs.py": "the record of a running step",
     "agent/upgrading/reboots.py": "/proc",
+    "agent/commands/process_groups.py": "/proc",
+    "agent/program/supervisor.py": "the acting version that it has written",
     "agent/commands/shell_text.py": "scripts, as a shell reads them",
     "agent/config/reload.py": "compares the file of tokens with itself",
     "agent/upgrading/tasks.py": "when the machine has started",

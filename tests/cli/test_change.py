@@ -49,7 +49,9 @@ def test_exclude_hands_everything_on(run, node):
 
 def test_slots_are_taken_and_returned(run, node):
     code, out, err = run("slot", "take", "n2", "--budget", "2", "--by", "ann")
-    assert (code, out, err) == (0, "", "peerupgrade: n2 may be taken down\n")
+    granted, advice = err.splitlines()
+    assert (code, out, granted) == (0, "", "peerupgrade: n2 may be taken down")
+    assert "not drained yet" in advice
     code, out, err = run("slot", "return", "n2", "--by", "ann")
     assert (code, out, err) == (0, "", "peerupgrade: the slot of n2 is returned\n")
     run("slot", "return", "n2", "--by", "ann", "--gone")
@@ -69,7 +71,7 @@ def test_a_slot_is_waited_for_as_long_as_it_may_yet_be_given(run, node, monkeypa
     node.error = RefusedError("n1 is down", rule="budget_spent")
     code, _, err = run("slot", "take", "n2", "--wait")
     assert code == 0
-    assert err == "peerupgrade: waiting: n1 is down\npeerupgrade: n2 may be taken down\n"
+    assert err.startswith("peerupgrade: waiting: n1 is down\npeerupgrade: n2 may be taken down\n")
     node.error = RefusedError("no slot", rule="no_slot")
     assert run("slot", "return", "n2", "--wait")[0] == ExitCode.REFUSED
 
