@@ -108,7 +108,24 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
     migrated = judge_migrations(upgrade) if ended.outcome == RolloutOutcome.DONE else Verdict()
     if upgrade.switch_pending and not (migrated and migrated.failure):
         return _why_unconfirmed(upgrade)
+    if migrated == Verdict() and ended.outcome == RolloutOutcome.DONE:
+        return _judge_programs(upgrade, ended.skipped)
     return migrated
+
+
+def _judge_programs(upgrade: Upgrade, skipped: Collection[str]) -> Verdict | None:
+    """Return whether the programs still work after their rollout; None while one may recover."""
+    failing = [
+        blocker
+        for blocker in upgrade.blockers
+        if blocker.code == member_reasons.program_unhealthy.code and blocker.subject not in skipped
+    ]
+    for blocker in failing:
+        if _needs_operator(blocker, upgrade):
+            return Verdict(
+                f"the nodes have the release, but it is not healthy on {blocker.subject}"
+            )
+    return None if failing else Verdict()
 
 
 def judge_migrations(upgrade: Upgrade) -> Verdict | None:

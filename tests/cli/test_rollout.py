@@ -593,3 +593,15 @@ def test_a_store_that_may_have_lost_writes_decides_no_wait(node, ended):
     assert judge(Goal("4.12"), upgrade_response(node.the_report, None)) is None
     knows(node, None, rollout_end=ended)
     assert judge(Goal("4.12"), upgrade_response(node.the_report, None)) is not None
+
+
+@pytest.mark.parametrize(
+    ("for_ms", "skipped", "succeeds"),
+    [(1000, (), None), (60_000, (), False), (60_000, ("n1",), True)],
+)
+def test_a_finished_rollout_is_no_success_while_its_program_fails(node, for_ms, skipped, succeeds):
+    crashes = Health(HealthState.UNHEALTHY, "it exited", required=True)
+    n1 = replace(MEMBERS["n1"], health=crashes, health_since_ms=NOW_MS - for_ms)
+    knows(node, None, n1=n1, rollout_end=EndedRollout("4.12", V("2.0"), 1, 2, skipped=skipped))
+    verdict = judge(Goal("4.12"), upgrade_response(node.the_report, None))
+    assert (verdict and not verdict.failure) is succeeds
