@@ -7,7 +7,7 @@ from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, Slot
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.model.rollout_options import OnUnhealthy
+from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.raising.blockers import is_raise_blocked, is_switch_pending
 from peerupgrade.core.rollout.commands import ResumeRollout, StartRollout, apply_command
 from peerupgrade.core.rollout.order import next_members
@@ -118,6 +118,22 @@ def test_the_fix_for_an_aborted_release_begins_with_its_nodes():
         next_member(view(*members, rollout=fix, rollout_end=ended(aborted=True)), NOW_MS).id == "b"
     )
     assert next_member(view(*members, rollout=fix, rollout_end=ended()), NOW_MS).id == "a"
+
+
+@pytest.mark.parametrize("aborted", [False, True])
+def test_a_second_rollout_judges_and_rolls_back_what_an_aborted_one_has_left(aborted):
+    members = brought("a", health=health()), member("b")
+    idle = view(*members, rollout=None, rollout_end=ended(aborted=aborted), revision=20)
+    start = StartRollout(V("2.0"), "ann", strategy=Strategy(on_unhealthy=OnUnhealthy.ALL))
+    again = apply_command(idle, start).rollout
+    assert decided(view(*members, rollout=again)) == ("all" if aborted else "nothing")
+    back = view(*members, rollout=replace(again, rollback=True))
+    assert names(next_members(back, NOW_MS)) == ["a"] * aborted
+
+
+def test_a_pause_after_too_many_failures_offers_the_way_back():
+    paused = rollout(failed=("a",), skipped=("a",), pause=Hold("failures", "a failed", 1))
+    assert "rollback" in reason(view(*map(member, "ab"), rollout=paused), "rollout_paused").actions
 
 
 def test_a_second_rollout_completes_an_installation_that_was_given_up():

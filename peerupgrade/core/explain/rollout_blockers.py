@@ -29,6 +29,7 @@ from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import (
     down_and_budget,
+    has_too_many_failures,
     rollout_budget,
     slot_budget,
     unconfirmed_members,
@@ -198,6 +199,9 @@ def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> 
     if pause.by in {member.id for member in _worse_now(snapshot, rollout, liveness)}:
         return
     if rollout.phase.goes_forward and pause.by in failed_bystanders(snapshot):
+        return
+    if has_too_many_failures(rollout):
+        yield reasons.paused_by_failures(pause, rollout)
         return
     recovered = (
         pause.by in upgraded_names(snapshot) | pending_names(snapshot)

@@ -208,6 +208,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         excused: The members whose failure is not blamed on the new release (R65), because they were
             not healthy at the first turn, or an operator has resumed in spite of them. It is None
             until the first turn, and after a master of an older release has dropped it.
+        continues: The id of the aborted rollout of the same version that came before, or "". The
+            members that it has upgraded are judged, and rolled back, as if this one had done so.
     """
 
     id: str
@@ -236,6 +238,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     lowers_later: Annotated[bool, levels.PREPARED_DOWNGRADES] = False
     task_given_up: Annotated[tuple[str, ...], levels.ANY] = ()
     excused: Annotated[tuple[str, ...] | None, levels.ANY] = None
+    continues: Annotated[str, levels.ANY] = ""
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -373,6 +376,7 @@ class EndedRollout(Struct, frozen=True):
     task: Annotated[str, levels.TASKS] = ""
     downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
     all_left_out: Annotated[bool, levels.ANY] = False
+    continues: Annotated[str, levels.ANY] = ""
 
     @property
     def kind(self) -> RolloutKind:

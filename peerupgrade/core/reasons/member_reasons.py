@@ -259,10 +259,14 @@ def not_attached(member: Member, since_ms: int) -> Blocker:
 def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""
     assert member.health is not None
-    remedy = f"fix the program or its release on {member.id}: its agent starts it again by itself"
+    remedy = f"fix the program or its release on {member.id}"
     is_starting = member.health.state is HealthState.UNKNOWN
     if is_starting:
         remedy = f"wait: a program counts as healthy after it has run for a while; or {remedy}"
+    elif member.turn_progress is not None and member.turn_progress.before < member.installed:
+        is_active = member.operating == member.installed
+        back = "rollback" if is_active else "upgrade abort --rollback"
+        remedy += f"; or return to {member.turn_progress.before}: peerupgrade {back}"
     return Blocker(
         program_unhealthy.code,
         member.id,

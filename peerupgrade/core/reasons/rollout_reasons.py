@@ -172,6 +172,16 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
     )
 
 
+def paused_by_failures(pause: Hold, rollout: Rollout) -> Blocker:
+    """Return the blocker for a rollout that has left out more nodes than it may."""
+    action = (
+        f"see the cause with peerupgrade history; to give up: peerupgrade {abort_command(rollout)};"
+        " to go on without the failed nodes: peerupgrade upgrade resume"
+    )
+    rollback = Offer.ROLLBACK if rollout.kind.can_be_rolled_back else Offer.NONE
+    return replace(paused(pause), action=action, offers=Offer.RESUME | rollback)
+
+
 @reason("Wait.", Trait.IN_PROGRESS)
 def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     """Nodes prepare the version while they serve.

@@ -267,7 +267,8 @@ def _as_rollback(
     last: EndedRollout, command: StartRollout | _RolloutCommand, now_ms: int
 ) -> Rollout:
     """Build a rollout that rolls back `last`, a rollout that has already ended."""
-    return roll_back_all(Rollout(last.id, last.version, command.by, command.reason, now_ms))
+    again = Rollout(last.id, last.version, command.by, command.reason, now_ms)
+    return roll_back_all(replace(again, continues=last.continues))
 
 
 def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
@@ -394,6 +395,10 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
         rollout = Rollout(
             record.next_id, command.version, command.by, command.reason, snapshot.now_ms
         )
+        last = record.rollout_end
+        is_again = last is not None and last.version == command.version > record.acting
+        if last and is_again and last.phase is RolloutPhase.ABORTED and not command.prepare_only:
+            rollout = replace(rollout, continues=last.continues or last.id)
     return replace(leave_out(snapshot, rollout, command.skip), strategy=command.strategy)
 
 

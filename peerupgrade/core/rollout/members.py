@@ -252,6 +252,13 @@ def _is_in(rollout: Rollout, progress: TurnProgress | None) -> bool:
     return progress is not None and parse_id(progress.turn) > parse_id(rollout.id)
 
 
+def _is_inherited(rollout: Rollout, progress: TurnProgress) -> bool:
+    """True for an upgrade by the aborted rollout that this one continues."""
+    if not rollout.continues or progress.is_restoring or progress.partly_installed:
+        return False
+    return parse_id(progress.turn) > parse_id(rollout.continues)
+
+
 def version_before(rollout: Rollout, member: Member) -> Version | None:
     """Return the version that the member had before this rollout; None if it was not upgraded.
 
@@ -267,7 +274,7 @@ def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None
 
     The result is None if that progress is not of an upgrade or rollback in this rollout.
     """
-    if not _is_in(rollout, progress):
+    if not (_is_in(rollout, progress) or _is_inherited(rollout, progress)):
         return None
     if progress.is_restoring:
         return progress.version

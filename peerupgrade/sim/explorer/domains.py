@@ -154,7 +154,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Rollout.turn_ended_at_ms, Rollout.cause, Rollout.turns_done, Rollout.turns_duration_ms,
         Rollout.turns, Rollout.preparing, Rollout.skipped, Rollout.failed, Rollout.rolling_back,
         Rollout.stages_done, Rollout.task, ClusterRecord.rollout_end, ClusterRecord.task_end,
-        Rollout.task_given_up, Rollout.excused,
+        Rollout.task_given_up, Rollout.excused, Rollout.continues,
         Hold.by, Hold.reason, Hold.at_ms,
         UpgradeInProgress.started_at_ms,
         Member.id, Member.joined_at_ms, Member.changed_at_ms, Member.health_since_ms,
