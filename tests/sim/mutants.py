@@ -7,6 +7,7 @@ from tests.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R31 missed", "a raise settles without a node whose upgrade was lost", "False"),
     Mutant("R64 back", "a rollback leaves the broken node for last", "[]"),
     Mutant("R64 repair", "a repair waits for a dead machine", "False"),
     Mutant("R64 doubt", "a rollout moves on while probes fail", "may_be_unhealthy(member)"),

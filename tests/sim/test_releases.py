@@ -22,3 +22,10 @@ def test_a_release_costs_no_more_than_the_budget(flaw, draws):
             print(draw, scenario)
             ScenarioRun(scenario, rng, coverage).play()
     assert coverage.exercised
+
+
+@pytest.mark.parametrize("seed", [137, 180, 183])
+def test_a_raise_waits_for_a_node_whose_upgrade_the_store_had_lost(seed):
+    rng, coverage = Random(seed), Coverage()
+    ScenarioRun(draw_scenario(rng, mishap=Mishap.LOST_WRITES), rng, coverage).play()
+    assert coverage.exercised["S50 a successful wait is true"]

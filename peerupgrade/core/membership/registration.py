@@ -95,6 +95,7 @@ class Registration:
         refused_at: Identifies the cluster record that the store had when it refused a request. The
             request is not repeated until the record changes.
         reported: The node's state as the store last accepted it.
+        reports_again: Whether the next report is the second since a missed verification.
         renew: Whether to send a report even if nothing has changed.
         has_failed: Whether the node stops because its application has failed.
     """
@@ -106,6 +107,7 @@ class Registration:
     confirmed: int = -1
     refused_at: RecordMark = NO_MARK
     reported: Reported = _NOTHING_REPORTED
+    reports_again: bool = False
     renew: bool = False
     has_failed: bool = False
 
@@ -177,9 +179,19 @@ class Registration:
         return True
 
     def report_accepted(self, report: Report, view: View) -> None:
-        """Remember what the node has reported, now that the store has accepted the report."""
+        """Remember what the node has reported, now that the store has accepted the report.
+
+        A store that was verified without this node may have forgotten its upgrade. A report of the
+        new version then puts the member on standby (R31), and a raise would settle without it. So
+        only a second report confirms a serving node that has missed a verification.
+        """
         self.reported = Reported.of(report)
-        if view.record is not None:
+        if view.record is None:
+            return
+        has_missed = view.record.verification != self.confirmed and not self.reports_again
+        # mutant: R31 missed
+        self.reports_again = has_missed and report.membership is MembershipState.SERVING
+        if not self.reports_again:
             self.confirmed = view.record.verification
 
     def refused(self, request: Request, view: View, config: NodeConfig) -> None:

@@ -15,6 +15,7 @@ from random import Random
 from peerupgrade.core.membership.health import Probing, Supervision
 from peerupgrade.core.messages.requests import ReturnSlot, SetHold, SlotOutcome, TakeSlot
 from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.rollout.commands import AbortRollout, OperatorCommand, StartRollout
@@ -205,7 +206,8 @@ class ScenarioRun:
         def last_away() -> list[str]:
             members = world.store.state.members.values()
             old = [member for member in members if member.installed == world.versions[OLD]]
-            return [member.id for member in old if len(old) == 1 and member.operating is None]
+            is_last_turn = [member.membership for member in old] == [MembershipState.AWAY]
+            return [old[0].id] if is_last_turn else []
 
         self._run_until(lambda: bool(last_away()) or self._has_stopped())
         world.store.replicate()
