@@ -12,7 +12,7 @@ from peerupgrade.core.model.member import (
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartition
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
+from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
 
 
 def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
@@ -66,6 +66,7 @@ def older_version(
         f"{member.id} has {member.installed} installed, the newest version is {highest}",
         action,
         may_be_gone=not (not_rolled_back or was_downgraded or was_aborted),
+        offers=Offer.ROLLBACK if was_aborted and not member.ephemeral else Offer.NONE,
     )
 
 
@@ -260,13 +261,14 @@ def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""
     assert member.health is not None
     remedy = f"fix the program or its release on {member.id}"
-    is_starting = member.health.state is HealthState.UNKNOWN
+    is_starting, offers = member.health.state is HealthState.UNKNOWN, Offer.NONE
     if is_starting:
         remedy = f"wait: a program counts as healthy after it has run for a while; or {remedy}"
     elif member.turn_progress is not None and member.turn_progress.before < member.installed:
         is_active = member.operating == member.installed
         back = "rollback" if is_active else "upgrade abort --rollback"
         remedy += f"; or return to {member.turn_progress.before}: peerupgrade {back}"
+        offers = Offer.NONE if is_active else Offer.ROLLBACK
     return Blocker(
         program_unhealthy.code,
         member.id,
@@ -274,4 +276,5 @@ def program_unhealthy(member: Member) -> Blocker:
         f"the program of {member.id} {health_text(member.health)}",
         remedy,
         advises_waiting=is_starting,
+        offers=offers,
     )

@@ -316,6 +316,8 @@ def _decide(name: str, progress: TurnProgress) -> tuple[str, Offer]:
             f"; after a skip, or an abort without --rollback, {name} gets requests again if its"
             " health probes pass"
         )
+    elif progress.step in (TurnStep.RESTART, TurnStep.RETURN) and _rollback_offer(progress):
+        text += f"; after a skip, the next node gets {progress.version} even if {name} stays down"
     return text, offers | _rollback_offer(progress)
 
 
