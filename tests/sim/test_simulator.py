@@ -200,3 +200,7 @@ def test_an_interrupted_campaign_leaves_no_process(number):
     finally:
         campaign.kill()
         campaign.wait()
+
+
+def test_a_node_is_not_blamed_for_a_report_that_the_store_has_lost_unnoticed():
+    assert run_seed(73001199).problem == ""

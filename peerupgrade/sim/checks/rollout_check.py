@@ -180,7 +180,8 @@ class RolloutCheck:
             self.coverage.note("S18")
         membership, store = machine.node.membership, world.store
         member = store.state.members.get(machine.name)
-        if store.verified_record is None or (
+        has_lost_writes = store.verified_record is None or store.unnoticed
+        if has_lost_writes or (
             member is not None and member.incarnation != membership.incarnation
         ):
             member = None  # the store lost what it had, or knows another start
