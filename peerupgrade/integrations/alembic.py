@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -85,12 +84,12 @@ class Schema:
         for version in sorted({one.version for one in history.revisions if not one.is_retired}):
             if expansions := [one for one in history.of(version) if one.phase == EXPAND]:
                 register = node.before(str(version), name=database.hook_name(EXPAND))
-                register(partial(database.expand, expansions))
+                register(database.hook(database.expand, expansions))
             if contractions := [one for one in history.of(version) if one.contracts]:
                 register = node.migration(
                     str(version), name=database.hook_name(CONTRACT), last=True
                 )
-                register(partial(database.contract, contractions))
+                register(database.hook(database.contract, contractions))
         internals_of(node).before_start.append(database.fill_columns)
         node.on_acting(database.switch)
         internals_of(node).application.databases.append(database)
@@ -110,7 +109,8 @@ class Schema:
 
         Args:
             version: The release that needs the data.
-            name: The name under which progress is stored. The default is the name of the function.
+            name: The name under which progress is stored. The default is the name of the function,
+                so pass the former name when you rename the function.
             before_serving: Whether to run it before the release serves, because no gate guards the
                 new columns. By default, that happens only if the expansion creates a trigger, and
                 the models map a new column but none that the contraction drops.
@@ -120,7 +120,9 @@ class Schema:
             stored_name = name or getattr(fill, "__name__", "")
             parsed = self._node.scheme.parse(version)
             backfill = Registered(self._history, parsed, stored_name, fill, before_serving)
-            self._node.before(version, name=stored_name)(partial(self._database.fill, backfill))
+            self._node.before(version, name=stored_name)(
+                self._database.hook(self._database.fill, backfill)
+            )
             self._database.backfills.append(backfill)
             return fill
 

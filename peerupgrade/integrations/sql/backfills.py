@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
@@ -16,7 +16,7 @@ from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.model.versions import Version
 from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.data.types import decode_json, encode_json
-from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.history import History, State
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
@@ -51,24 +51,44 @@ class Registered:
 
     def is_over(self, state: State) -> bool:
         """Return True if the backfill is complete, or the columns that it reads are gone."""
-        is_complete = state.ledger.get(Note.BACKFILL, self.release, self.name) == COMPLETE
+        is_complete = backfill_record.is_complete(state.ledger, self.release, self.name)
         return is_complete or any(map(state.has_contracted, self.history.of(self.version)))
 
     def is_unrecorded(self, state: State) -> bool:
         """Return True if only the store can know of the backfill, as with an older peerupgrade."""
         return state.ledger.get(Note.RELEASE, self.release) is None
 
-    def is_owed(self, state: State) -> bool:
-        """Return True if the database shows that the backfill is needed.
-
-        The lack of a record is not enough. The backfill may have run long ago, and would now
-        overwrite newer values.
-        """
-        filling = state.ledger.get(Note.RELEASE, self.release)
+    def may_be_needed(self, state: State) -> bool:
+        """Return True if the database has the backfill's columns, and they may be unfilled."""
+        filling, revisions = (
+            state.ledger.get(Note.RELEASE, self.release),
+            self.history.of(self.version),
+        )
         if self.is_over(state) or filling == Filling.NEEDLESS or not state.applied:
             return False
-        is_open = self.before_serving or filling in (Filling.OPEN, Filling.NONE_KNOWN)
-        return is_open or any(map(state.owes, self.history.of(self.version)))
+        if any(one.phase == EXPAND and state.lacks(one) for one in revisions):
+            return False
+        return bool(filling or self.before_serving) or any(map(state.owes, revisions))
+
+    def is_in_doubt(
+        self, state: State, registered: Collection[Registered], *, is_active: bool
+    ) -> bool:
+        """Return True if the backfill may have run already, and its columns may be in use."""
+        known, release = state.ledger, self.release
+        if answer := known.get(Note.QUESTION, release, self.name):
+            return answer != backfill_record.RUN
+        if is_active and backfill_record.has_gap(known, release, self.name, state.masters):
+            return True
+        begun = known.named(Note.BACKFILL, release).keys()
+        if self.name in begun:
+            return False
+        if known.get(Note.RELEASE, release) == Filling.DONE:
+            return True
+        has_expansion = any(one.phase == EXPAND for one in self.history.of(self.version))
+        if is_active and has_expansion and self.is_unrecorded(state):
+            return True
+        former_names = begun - {one.name for one in registered if one.version == self.version}
+        return bool(former_names) and (is_active or self.is_ungated())
 
     def is_ungated(self) -> bool:
         """Return True if this release uses the new columns whatever the acting version is.
@@ -125,5 +145,7 @@ class Registered:
             last = self.fill(connection, first if saved is None else decode_json(saved), rows)
             progress = COMPLETE if last is None else encode_json(last, keeps_types=True)
             ledger.write(connection, Note.BACKFILL, self.release, progress, self.name)
+            masters = ledger.masters(connection)
+            backfill_record.note_masters(connection, self.release, masters, self.name)
             connection.commit()
             return last

@@ -19,14 +19,14 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from peerupgrade.core.data.contractions import HAS_DELAY, Clearance, Wait
-from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.columns.change import changes_of
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.footprint import Name
 from peerupgrade.integrations.sql.history import History, Revision, State, operations
 from peerupgrade.integrations.sql.labels import CONTRACT
-from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
+from peerupgrade.integrations.sql.ledger import Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
 from peerupgrade.integrations.sql.models import MappedColumn, existing, mapped_columns
 from peerupgrade.integrations.sql.steps import OF_CONTRACTION, dependency, due_footprint
@@ -95,13 +95,11 @@ class Contractions:
     def _obstacle(self, revision: Revision, known: Ledger) -> Wait | None:
         if column := self._mapping(revision, known):
             return _still_mapped(column)
-        begun = known.named(Note.BACKFILL, revision.release).values()
-        is_open = known.get(Note.RELEASE, revision.release) == Filling.OPEN
-        if is_open or set(begun) - {COMPLETE} or work.unfilled(known, [revision.id]):
+        if wait := backfill_record.unfinished(known, revision.release):
+            return wait
+        if work.unfilled(known, [revision.id]):
             return Wait(
-                f"the backfills of {revision.release} are not complete in this database. Run a"
-                " release that still has this change and its backfills",
-                needs_operator=True,
+                "its new columns are not filled. Run `alembic upgrade head`", needs_operator=True
             )
         own, ancestors = (
             due_footprint(revision.script, known),
@@ -129,7 +127,8 @@ class Contractions:
         if present := sorted(models.keys() & clearance.members):
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
         cleared_ms = int(known.get(Note.CLEARED, revision.id) or clearance.now_ms)
-        waits = [Wait(HAS_DELAY, cleared_ms + revision.delay_ms)] if revision.delay_ms else []
+        delay_ms = self._history.delay_ms(revision)
+        waits = [Wait(HAS_DELAY, cleared_ms + delay_ms)] if delay_ms else []
         if unmapped_ms is not None:
             until_ms = int(unmapped_ms) + clearance.bake_ms
             waits.append(Wait("a release that maps the old column may still return", until_ms))

@@ -1,7 +1,8 @@
 """When a node works on its database: at its start, in the hooks of a raise, and to catch up.
 
 At each of these moments, the node reads what the database still needs, and does the part that is
-allowed. So it does not matter which hooks the store remembers.
+allowed. So it does not matter which hooks the store remembers. A start applies no revision, because
+any command that imports the application may start a node, even one that has just downgraded.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from typing import TypeVar
@@ -26,8 +27,8 @@ from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.data.latency import LatencyMeter
-from peerupgrade.errors import UnavailableError
-from peerupgrade.integrations.sql import ledger
+from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.ahead import check_ahead, report_early
 from peerupgrade.integrations.sql.backfills import Registered
 from peerupgrade.integrations.sql.columns import work
@@ -37,6 +38,7 @@ from peerupgrade.integrations.sql.history import History, Revision, State
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
 from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
+from peerupgrade.integrations.sql.privileges import denial, explaining_denials
 from peerupgrade.runtime.life.catching_up import read_clearance
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
@@ -48,7 +50,7 @@ _T = TypeVar("_T")
 
 _ANSWER_S = 10.0
 _ATTEMPTS = 5
-_FILLING = "Adding and filling new columns before this release serves."
+_FILLING = "Filling new columns before this release serves."
 
 
 class SqlDatabase:
@@ -84,6 +86,10 @@ class SqlDatabase:
 
         return await in_thread(boundary()(run))
 
+    def _brief(self, error: Exception) -> str:
+        said = str(denial(error, self._engine.url) or error)
+        return masked(said.partition("\n")[0]) or "it does not answer"
+
     async def _state(self) -> State:
         return await self._connected(self._history.state)
 
@@ -97,11 +103,9 @@ class SqlDatabase:
         with suppress(SQLAlchemyError, TimeoutError):  # `prepare` tries again, and reports it
             async with asyncio.timeout(_ANSWER_S):
                 state = await self._state()
-            missing = list(filter(state.lacks, replacing))
-            if missing or work.unfilled(state.ledger, state.applied):
-                await in_thread(self._fence().create, self._engine)
+            if work.unfilled(state.ledger, state.applied):
                 _log.warning(_FILLING)
-                await self._expand(missing, self._fence())
+                await self._expand([], self._fence())
 
     async def prepare(self, acting: Version | None) -> None:
         """Give the database what this process needs to serve."""
@@ -111,7 +115,8 @@ class SqlDatabase:
         self._prepared = internals_of(self._node).process.run, acting
         if (state := await self._state_at_start()) is not None:
             check_ahead(self._node, self._history, state, acting)
-            await self._provide(state, acting)
+            for wait in await self._provide(state, acting):
+                _log.error("%s: %s.", self._node.settings.name, wait.reason)
 
     async def switch(self, version: str, _previous: str | None) -> None:
         """Prepare the database again before a node that has started switches to another version."""
@@ -127,9 +132,11 @@ class SqlDatabase:
             async with asyncio.timeout(_ANSWER_S):
                 return await self._state()
         except (SQLAlchemyError, TimeoutError) as error:
-            problem = f"the database {self._engine.url.database} cannot be read ({_brief(error)})"
+            problem = (
+                f"the database {self._engine.url.database} cannot be read ({self._brief(error)})"
+            )
         if not self._node.settings.standalone and self._may_lack_columns():
-            hint = "start again when it answers; this release may need columns that are not filled"
+            hint = "start again when it can; this release may need columns that are not filled"
             raise UnavailableError(problem, hint=hint)
         _log.warning(
             "%s: Its schema is not checked, because %s.", self._node.settings.name, problem
@@ -144,52 +151,69 @@ class SqlDatabase:
         proven = record.acting if record is not None and record.raised_at_ms else None
         return any(proven is None or version > proven for version in ungated)
 
-    async def _provide(self, state: State, acting: Version | None) -> None:
+    async def _provide(self, state: State, acting: Version | None) -> list[Wait]:
+        """Fill what this process needs, and return what only an operator can provide."""
         report_early(self._node, self.name, self._history, state, acting)
         if not state.applied:
-            return
+            return []
         try:
             await in_thread(self._fence().create, self._engine)
             await in_thread(self._contractions.note_models, state, self._node.settings.name)
         except SQLAlchemyError as error:
-            _log.warning("The tables of peerupgrade cannot be written (%s).", _brief(error))
-        for attempts_left in reversed(range(_ATTEMPTS)):
-            try:
-                await self._fill_up(state, acting)
-                break
-            except OperationalError as error:  # a table was locked, or another node was faster
-                if not attempts_left:
-                    raise
-                _log.warning("Trying again to prepare the database (%s).", _brief(error))
-            await asyncio.sleep(1)
-            state = await self._state()
+            _log.warning("The tables of peerupgrade cannot be written (%s).", self._brief(error))
+        with explaining_denials(self._engine.url):
+            for _ in range(_ATTEMPTS - 1):
+                try:
+                    return await self._fill_up(state, acting)
+                except OperationalError as error:  # a table was locked, or another node was faster
+                    _log.warning("Trying again to prepare the database (%s).", self._brief(error))
+                await asyncio.sleep(1)
+                state = await self._state()
+            return await self._fill_up(state, acting)
 
-    async def _fill_up(self, state: State, acting: Version | None) -> None:
-        """Expand and fill whatever no closed gate keeps this release from using."""
+    async def _fill_up(self, state: State, acting: Version | None) -> list[Wait]:
+        """Fill whatever no closed gate keeps this release from using."""
         revisions, fence = self._history.revisions, self._fence()
         versions = {one.version for one in revisions} | {one.version for one in self.backfills}
         active = {version for version in versions if acting is not None and version <= acting}
         backfills = [one for one in self.backfills if one.version in active or one.is_ungated()]
         used = active | {backfill.version for backfill in backfills}
-        # A developer decides when to apply a revision, which may be only half written.
         missing = [
             revision
-            for revision in filter(state.lacks, revisions if fence.cluster else ())
+            for revision in filter(state.lacks, revisions)
             if revision.phase == EXPAND
             if revision.version in used or revision.footprint.uses_helpers
         ]
-        if missing or work.unfilled(state.ledger, state.applied):
+        waits = [_lacking(revision.id) for revision in missing[:1]]
+        if work.unfilled(state.ledger, state.applied):
             _log.warning(_FILLING)
-            await self._expand(missing, fence)
+            await self._expand([], fence)
             state = await self._state()
         for backfill in sorted(backfills, key=lambda one: one.version):
-            if backfill.is_owed(state) and not await self._has_run_unrecorded(backfill, state):
-                _log.warning(
-                    "Running the backfill %s, whose columns are needed now.", backfill.name
-                )
-                await backfill.run(self._engine.url, fence, self._pace(), self.latency)
+            if not backfill.may_be_needed(state) or await self._has_run_unrecorded(backfill, state):
+                continue
+            if question := await self._question(
+                backfill, state, is_active=backfill.version in active
+            ):
+                waits.append(Wait(question, needs_operator=True))
+                continue
+            _log.warning("Running the backfill %s, whose columns are needed now.", backfill.name)
+            await backfill.run(self._engine.url, fence, self._pace(), self.latency)
+        await self._note_open_gates(state, active - {revision.version for revision in missing})
+        return waits
+
+    async def _question(self, backfill: Registered, state: State, *, is_active: bool) -> str:
+        """Record and return the question about a backfill of unknown state; "" if it may run."""
+        if not backfill.is_in_doubt(state, self.backfills, is_active=is_active):
+            return ""
+        release, name = backfill.release, backfill.name
+        if state.ledger.get(Note.QUESTION, release, name) is None:
+            await self._write(Note.QUESTION, release, backfill_record.UNKNOWN, name)
+        return backfill_record.question(release, name)
+
+    async def _note_open_gates(self, state: State, active: set[Version]) -> None:
         with_backfills = {backfill.version for backfill in self.backfills}
-        for revision in revisions:
+        for revision in self._history.revisions:
             filling = Filling.DONE if revision.version in with_backfills else Filling.NONE_KNOWN
             is_open = state.ledger.get(Note.RELEASE, revision.release) in {
                 Filling.OPEN,
@@ -256,12 +280,25 @@ class SqlDatabase:
             )
             return
         await in_thread(self._fence().create, self._engine)
-        await self._fill_up(state, installed)
+        for lack in await self._fill_up(state, installed):
+            _log.warning("%s", lack.reason)
         for revision in due:
             if wait := await in_thread(self._contractions.attempt, revision, self._fence(), None):
                 _log.warning("%s", wait.reason)
 
     # --- the hooks of a raise ---------------------------------------------------------------------
+
+    def hook(
+        self, run: Callable[[_T, StepContext], Awaitable[None]], subject: _T
+    ) -> Callable[[StepContext], Awaitable[None]]:
+        """Return the hook that calls `expand`, `fill` or `contract`."""
+
+        async def hook(context: StepContext) -> None:
+            with explaining_denials(self._engine.url):
+                await in_thread(self._fence().create, self._engine)
+                await run(subject, context)
+
+        return hook
 
     async def _apply(self, revision: Revision, fence: Fence) -> None:
         await self._connected(
@@ -271,7 +308,6 @@ class SqlDatabase:
     async def expand(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Apply the expansions of a version before the acting version rises to it."""
         fence = self._fence(hook.epoch)
-        await in_thread(fence.create, self._engine)
         for number, revision in enumerate(revisions, 1):
             if revision.footprint.uses_helpers:
                 await self._expand([revision], fence)
@@ -282,15 +318,15 @@ class SqlDatabase:
     async def fill(self, backfill: Registered, hook: StepContext) -> None:
         """Run a backfill before the acting version rises."""
         fence = self._fence(hook.epoch)
-        await in_thread(fence.create, self._engine)
         if not backfill.is_over(state := await self._state()):
+            if question := await self._question(backfill, state, is_active=False):
+                raise ConfigError(question)
             first = hook.checkpoint if backfill.is_unrecorded(state) else None
             await backfill.run(self._engine.url, fence, self._pace(), self.latency, hook, first)
 
     async def contract(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Run the contractions of a version after the raise. `catch_up` gets those that wait."""
         fence, version = self._fence(hook.epoch), revisions[0].version
-        await in_thread(fence.create, self._engine)
         lookout = Lookout(self.name, self.fingerprint)
         clearance = await read_clearance(internals_of(self._node).started, lookout)
         for revision in revisions:
@@ -319,13 +355,14 @@ class SqlDatabase:
         """Run the contractions that are due, although no hook is."""
         if not self._history.revisions:
             return None
-        state = await self._state()
-        await self._provide(state, internals_of(self._node).membership.operating)
-        waits = [
-            await self._catch_up_on(revision, state, clearance)
-            for revision in filter(state.owes, self._history.revisions)
-            if revision.version <= clearance.data
-        ]
+        with explaining_denials(self._engine.url):
+            state = await self._state()
+            lacks = await self._provide(state, internals_of(self._node).membership.operating)
+            waits = lacks + [
+                await self._catch_up_on(revision, state, clearance)
+                for revision in filter(state.owes, self._history.revisions)
+                if revision.version <= clearance.data
+            ]
         return min(filter(None, waits), key=_urgency, default=None)
 
     async def _catch_up_on(
@@ -336,11 +373,16 @@ class SqlDatabase:
             await self._note(revision, fence, Note.SKIPPED, clearance)
             return None
         is_cleared = state.ledger.get(Note.CLEARED, revision.id) is not None
+        if not is_cleared and self._history.may_be_forgotten(revision):
+            return about(revision, _unlisted(revision.release))
         if wait := clearance.halt or (None if is_cleared else clearance.doubt):
             return about(revision, wait)
         if not is_cleared:
             if state.lacks(revision):
-                await self._expand([revision], fence)
+                marked = {one.id for one in self._history.revisions if one.phase == CONTRACT}
+                if set(self._history.ancestry([revision.id])) - state.applied - marked:
+                    return _lacking(revision.id)
+                await self._expand([revision], fence)  # this only marks contractions as due
             await self._note(revision, fence, Note.CLEARED, clearance)
         return await in_thread(self._contractions.attempt, revision, fence, clearance)
 
@@ -349,5 +391,15 @@ def _urgency(wait: Wait) -> tuple[bool, bool, int]:
     return not wait.needs_operator, not wait.until_ms, wait.until_ms
 
 
-def _brief(error: Exception) -> str:
-    return masked(str(error).partition("\n")[0]) or "it does not answer"
+def _lacking(revision: str) -> Wait:
+    return Wait(
+        f"the database lacks the revision {revision} of this release. Run `alembic upgrade head`",
+        needs_operator=True,
+    )
+
+
+def _unlisted(name: str) -> Wait:
+    return Wait(
+        f"its change is not in `changes`, and was never seen active in this database. Append {name!r} to `changes`",
+        needs_operator=True,
+    )

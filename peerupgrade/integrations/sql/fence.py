@@ -14,7 +14,7 @@ from sqlalchemy.exc import DBAPIError
 
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import RefusedError
-from peerupgrade.integrations.sql.ledger import FENCE, NOTES, REVISIONS, clusters
+from peerupgrade.integrations.sql.ledger import FENCE, clusters, create
 
 # A change of a table that waits for a lock makes all later statements wait, and so does a paused
 # master within a transaction. The migration fails instead, and is repeated.
@@ -48,9 +48,7 @@ class Fence:
     def _create(self, engine: sa.Engine) -> None:
         with engine.begin() as connection:
             _limit(connection)
-            for table in (REVISIONS, NOTES, FENCE):
-                if not sa.inspect(connection).has_table(table.name):
-                    connection.execute(sa.schema.CreateTable(table, if_not_exists=True))
+            create(connection, connection, FENCE)
             if self.cluster is not None and self.cluster not in clusters(connection):
                 connection.execute(FENCE.insert().values(cluster=self.cluster, epoch=0))
 
@@ -77,8 +75,9 @@ class Fence:
                 f"epoch {self.epoch} of cluster {self.cluster!r} may not change the database: a"
                 " newer master has begun to",
                 rule=Rule.FENCED,
-                hint="no action needed, unless the store was wiped: then delete the cluster's row"
-                " in peerupgrade_fence",
+                hint="if the database comes from another cluster's dump, or the store was"  # noqa: S608
+                f" wiped, run `DELETE FROM {FENCE.name} WHERE cluster = '{self.cluster}'`;"
+                " otherwise no action is needed",
             )
 
 

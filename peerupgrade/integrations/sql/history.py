@@ -22,7 +22,7 @@ from peerupgrade.errors import ConfigError, VersionError
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.footprint import Footprint, footprint_of
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, label
-from peerupgrade.integrations.sql.ledger import DUE, Ledger, clusters
+from peerupgrade.integrations.sql.ledger import DUE, Ledger, clusters, masters
 from peerupgrade.integrations.sql.steps import Steps
 
 _OPERATIONS: dict[int, Any] = {}  # locks by process, because a fork may copy one that is held
@@ -55,12 +55,14 @@ class State:
         applied: The project's revisions that count as applied.
         foreign: The applied revisions of a later release, or of another branch.
         clusters: The clusters that have a fence in the database.
+        masters: The last masters that have worked on the database.
     """
 
     ledger: Ledger
     applied: set[str]
     foreign: set[str]
     clusters: set[str]
+    masters: set[str]
 
     def lacks(self, revision: Revision) -> bool:
         """Return True if Alembic manages the database, and could apply the revision now."""
@@ -127,6 +129,19 @@ class History:
         listed = {revision.id for revision in self.revisions if not revision.is_retired}
         return len(retired) < scheme.dropped and listed.isdisjoint(self.ancestry([script.revision]))
 
+    def may_be_forgotten(self, revision: Revision) -> bool:
+        """Return True if nothing in the history shows that an unlisted name is an old one.
+
+        A count such as "1-dropped" may also stand for a change that had no revision.
+        """
+        listed = (one.id for one in self.revisions if not one.is_retired)
+        return revision.is_retired and revision.id not in self.ancestry(listed)
+
+    def delay_ms(self, revision: Revision) -> int:
+        """Return the `contract_after` of a revision, or of the other phase of its change."""
+        change = (one for one in self.revisions if one.release == revision.release)
+        return max(one.delay_ms for one in change if one is revision or one.phase != revision.phase)
+
     def of(self, version: Version) -> list[Revision]:
         """Return the revisions of one version."""
         return [revision for revision in self.revisions if revision.version == version]
@@ -161,7 +176,9 @@ class History:
         foreign, own = known.trace(heads, set(self._all))
         if foreign:  # an older peerupgrade has not recorded their parents
             own |= known.phases.keys() & self._all.keys()
-        return State(known, set(self.ancestry(own)), foreign, clusters(connection))
+        return State(
+            known, set(self.ancestry(own)), foreign, clusters(connection), masters(connection)
+        )
 
     def apply(self, connection: sa.Connection, revision: str, fence: Fence) -> None:
         """Do what `alembic upgrade REVISION` does in an existing database, but behind the fence."""

@@ -44,10 +44,12 @@ OWN_TABLES = frozenset(_TABLES.tables)
 
 
 class Note(StrEnum):
-    """The kinds of notes. The subject of the first two is a release, and otherwise a revision."""
+    """The kinds of notes. The subject of the first four is a release, and otherwise a revision."""
 
     RELEASE = "release"  # a `Filling`
     BACKFILL = "backfill"  # by name: its last key as JSON, or `COMPLETE`
+    MASTERS = "masters"  # by backfill, or for all: the fence when the record had no gap
+    QUESTION = "question"  # by backfill: whether it has run; an operator writes the answer
     PARENTS = "parents"  # of a revision that older releases can live with, one in each line
     COLUMN = "column"  # by column: a `ColumnChange` whose old column is still there
     DROPPED = "dropped"  # the same afterwards, for a downgrade
@@ -67,7 +69,7 @@ class Filling(StrEnum):
     NEEDLESS = "needless"  # the database was created with the release
     OPEN = "open"  # an expansion has run in an existing database
     NONE_KNOWN = "none known"  # a program without backfills has acted at the release
-    DONE = "done"
+    DONE = "done"  # the gate has been open
 
 
 class Executor(Protocol):
@@ -126,15 +128,22 @@ def clusters(connection: Connection) -> set[str]:
     return {row.cluster for row in _rows(connection, FENCE)}
 
 
+def masters(connection: Connection) -> set[str]:
+    """Return the cluster and the epoch of each cluster's last master that has worked here."""
+    return {f"{row.cluster} {row.epoch}" for row in _rows(connection, FENCE) if row.epoch}
+
+
 def _rows(connection: Connection, table: sa.Table) -> Iterable[Any]:
     exists = sa.inspect(connection).has_table(table.name)
     return connection.execute(sa.select(table)).all() if exists else ()
 
 
-def create(executor: Executor) -> None:
-    """Create the ledger's tables, unless they exist."""
-    for table in (REVISIONS, NOTES):
-        executor.execute(CreateTable(table, if_not_exists=True))
+def create(executor: Executor, connection: Connection | None, *more: sa.Table) -> None:
+    """Create the ledger's tables, unless they exist. `alembic --sql` has no `connection`."""
+    for table in (REVISIONS, NOTES, *more):
+        # Even with IF NOT EXISTS, the statement needs the privilege to create tables.
+        if connection is None or not sa.inspect(connection).has_table(table.name):
+            executor.execute(CreateTable(table, if_not_exists=True))
 
 
 def set_phase(executor: Executor, revision: str, phase: str) -> None:

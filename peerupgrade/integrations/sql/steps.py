@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import sqlalchemy as sa
 from alembic.util import CommandError, to_tuple
 
-from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.columns.change import changes_of
 from peerupgrade.integrations.sql.columns.operations import RUNNING, Expansion
@@ -89,7 +89,7 @@ class Steps:
         enter(script.revision)
         context, revision, (release, phase) = self._context, script.revision, label(script)
         own = footprint_of(script)
-        ledger.create(context)
+        ledger.create(context, self._connection)
         if phase == CONTRACT and not self._is_new:
             message = "Revision %s is left to the cluster: it runs once all nodes act at %s"
             log.info(message, revision, release)
@@ -102,12 +102,28 @@ class Steps:
             phase = CONTRACT
         if phase:
             ledger.set_phase(context, revision, phase)
-        if phase == EXPAND and (own.added or not own.uses_helpers):
-            filling = Filling.NEEDLESS if self._is_new else Filling.OPEN
-            ledger.write(context, Note.RELEASE, release, filling)
+        if phase == EXPAND and _may_have_backfills(script):
+            self._note_expansion(script)
         if phase or not own.lost:
             parents = (*to_tuple(script.down_revision, ()), *to_tuple(script.dependencies, ()))
             ledger.write(context, Note.PARENTS, revision, "\n".join(parents))
+
+    def _note_expansion(self, script: Script) -> None:
+        context, release = self._context, label(script)[0]
+        if self._is_new or not self._is_follow_up(script):
+            masters = () if self._connection is None else ledger.masters(self._connection)
+            backfill_record.note_first_expansion(context, release, masters, is_new=self._is_new)
+        elif self._ledger().get(Note.RELEASE, release) == Filling.NEEDLESS:
+            ledger.write(context, Note.RELEASE, release, Filling.DONE)  # it may have rows by now
+
+    def _is_follow_up(self, script: Script) -> bool:
+        """Return True if the database has another hand-written expansion of the same release."""
+        ancestors = self._scripts.iterate_revisions(script.revision, "base", inclusive=True)
+        applied = {*self._ledger().phases, *(one.revision for one in ancestors)} - {script.revision}
+        return any(
+            one.revision in applied and label(one) == label(script) and _may_have_backfills(one)
+            for one in self._scripts.walk_revisions()
+        )
 
     @contextmanager
     def _expanding(self, script: Script, *, reverts: bool = False) -> Iterator[None]:
@@ -200,7 +216,7 @@ class Steps:
     def _downgrade(self, script: Script, downgrade: Callable[..., None], /, **options: Any) -> None:
         context, revision, (release, phase) = self._context, script.revision, label(script)
         known = self._ledger()
-        ledger.create(context)
+        ledger.create(context, self._connection)
         if known.phases.get(revision) != DUE:
             with self._expanding(script, reverts=True):
                 downgrade(**options)
@@ -209,7 +225,14 @@ class Steps:
         ledger.set_phase(context, revision, "")
         ledger.erase(context, revision, Note.PARENTS, *OF_CONTRACTION)
         if phase == EXPAND:
-            ledger.erase(context, release, Note.BACKFILL)
+            is_partial = self._is_follow_up(script)
+            if _may_have_backfills(script) or not is_partial:
+                backfill_record.note_downgrade(context, known, release, is_partial=is_partial)
+
+
+def _may_have_backfills(expansion: Script) -> bool:
+    footprint = footprint_of(expansion)
+    return bool(footprint.added) or not footprint.uses_helpers
 
 
 def _remedy(due: Script) -> str:

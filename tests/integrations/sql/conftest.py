@@ -1,11 +1,15 @@
 """An Alembic project with a table of accounts, on SQLite and on PostgreSQL."""
 
+import asyncio
+
 import pytest
 import sqlalchemy as sa
 from alembic import command
 from alembic.config import Config
 from sqlalchemy import orm
 
+from peerupgrade import Node, Settings
+from peerupgrade.integrations.alembic import Schema
 from tests.support.postgres import IS_INSTALLED, postgres
 
 ENV = """
@@ -72,6 +76,22 @@ class Project:
 
     def upgrade(self):
         self.alembic("upgrade", "head")
+
+    def change(self, *lines, top=""):
+        self.add("cents", *lines, expand="cents", top=top)
+        self.upgrade()
+
+    def finish(self):
+        """Start a standalone node, which runs the due contractions."""
+
+        async def start():
+            node = Node(Settings(standalone=True, changes=["cents"]))
+            Schema(node, self.url, self.directory)
+            async with node:
+                pass
+
+        with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+            runner.run(start())
 
     def sql(self, statement):
         with self.engine.begin() as connection:

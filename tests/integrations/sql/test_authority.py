@@ -1,6 +1,7 @@
 """Nodes do what the database still needs, whatever the store remembers."""
 
 import asyncio
+import re
 
 import pytest
 import sqlalchemy as sa
@@ -147,13 +148,11 @@ async def test_a_backfill_that_an_older_peerupgrade_has_run_is_not_repeated(shop
 
 
 @both
-@pytest.mark.parametrize("has_command", [False, True])
-async def test_a_replaced_column_is_filled_by_the_nodes_if_no_command_could(shop, has_command):
+async def test_a_replaced_column_is_filled_by_the_nodes_if_no_command_could(shop):
     await shop.start("old")
     shop.project.add("cents", CENTS, expand="cents")
-    if has_command:
-        shop.project.given["connect"] = shop.project.engine.begin
-        shop.project.upgrade()
+    shop.project.given["connect"] = shop.project.engine.begin
+    shop.project.upgrade()
     node, _ = await asyncio.gather(shop.start("a", "cents"), shop.start("b", "cents"))
     assert shop.project.sql("SELECT euros, cents FROM account") == [(7, 700)]
     assert "euros" in await shop.columns_after(2 * BAKE_S)
@@ -233,6 +232,8 @@ async def test_a_skipped_contraction_stays_skipped(shop):
 
 async def test_a_change_that_was_retired_before_its_backfill_drops_nothing(shop):
     shop.gated_change()
+    shop.project.add("next", "SELECT 1", expand="next")
+    shop.project.upgrade()
     shop.backfill = None
     await shop.start("a", "1-dropped", "next", bake_s=0)
     assert "euros" in await shop.columns_after(5)
@@ -276,6 +277,8 @@ async def test_a_standalone_node_contracts_only_its_own_database(shop, has_clust
 
 async def test_a_program_that_never_waits_for_its_admission(shop):
     shop.project.add("cents", CENTS, expand="cents")
+    shop.project.given["connect"] = shop.project.engine.begin
+    shop.project.upgrade()
     node = Node(Settings(ephemeral=True, changes=["cents"], bake_s=5), connect=shop.cluster.connect)
     shop.release(node)
     await node.start()
@@ -284,3 +287,126 @@ async def test_a_program_that_never_waits_for_its_admission(shop):
         assert "euros" not in await shop.columns_after(20)
     finally:
         await node.stop()
+
+
+async def open_the_gate(shop):
+    """Finish the backfill while the contraction stays due, and write a newer value."""
+    await shop.start("old")
+    shop.gated_change()
+    shop.project.map("euros")
+    await (await shop.deploy("new", "cents", bake_s=1)).wait_migrated("cents")
+    await shop.stop("new")
+    shop.project.registry.dispose()
+    shop.project.sql("UPDATE account SET euros = 12, cents = 1250")
+
+
+def follow_up(shop):
+    shop.project.add("index", "CREATE INDEX IF NOT EXISTS i ON account (cents)", expand="cents")
+    shop.project.upgrade()
+
+
+def rename_the_function(shop):
+    shop.backfill = {"name": "fill_cents"}
+
+
+def raise_by_a_master_that_records_nothing(shop):
+    shop.project.sql("DELETE FROM peerupgrade_progress WHERE name = 'fill'")
+    shop.project.sql("UPDATE peerupgrade_progress SET value = 'open' WHERE kind = 'release'")
+
+
+def repeat_a_follow_up(shop):
+    follow_up(shop)
+    shop.project.alembic("downgrade", "drop")
+    shop.project.upgrade()
+
+
+@pytest.mark.parametrize(("answer", "cents"), [("done", 1250), ("run", 1200)])
+@pytest.mark.parametrize(
+    "event", [rename_the_function, raise_by_a_master_that_records_nothing, repeat_a_follow_up]
+)
+async def test_a_backfill_of_unknown_state_waits_for_an_operator(shop, event, answer, cents):
+    await open_the_gate(shop)
+    event(shop)
+    await shop.start("newer", "cents", bake_s=1)
+    await shop.cluster.advance(seconds=10)
+    assert shop.project.sql("SELECT * FROM account") == [(1, 12, None, 1250)]
+    shop.project.sql(re.search("`(UPDATE.*?)`", await shop.why())[1].replace("done", answer))
+    await shop.cluster.advance(seconds=10)
+    assert shop.project.sql("SELECT * FROM account") == [(1, None, cents)]
+    assert await shop.why() == ""
+
+
+async def test_a_follow_up_revision_does_not_reopen_an_unrecorded_backfill(shop):
+    await open_the_gate(shop)
+    shop.project.sql("DROP TABLE peerupgrade_progress")
+    follow_up(shop)
+    await shop.start("newer", "cents", bake_s=1)
+    await shop.cluster.advance(seconds=10)
+    assert shop.project.sql("SELECT * FROM account") == [(1, None, 1250)]
+
+
+async def test_a_backfill_without_a_gate_that_is_renamed_holds_back_the_raise(shop):
+    await shop.start("old")
+    shop.gated_change(before_serving=True)
+    await shop.start("new", "cents")
+    shop.backfill["name"] = "renamed"
+    node = await shop.deploy("newer", "cents", bake_s=1)
+    await shop.cluster.advance(seconds=10)
+    assert (shop.batches, node.is_active("cents")) == ([None, 1], False)
+    shop.project.sql(re.search("`(UPDATE.*?)`", await shop.why())[1])
+    await node.wait_migrated("cents")
+    assert shop.batches == [None, 1]
+
+
+async def test_a_backup_from_before_the_backfill_is_filled(shop):
+    database = shop.project.directory / "db"
+    backup = database.read_bytes()
+    await open_the_gate(shop)
+    database.write_bytes(backup)
+    shop.project.upgrade()
+    await shop.start("newer", "cents")
+    assert shop.project.sql("SELECT cents FROM account") == [(700,)]
+
+
+@pytest.mark.parametrize("is_active", [False, True])
+async def test_a_start_applies_no_revision_but_names_the_missing_one(shop, is_active, caplog):
+    if not is_active:
+        await shop.start("old")
+    shop.project.add("cents", CENTS, expand="cents")
+    await shop.start("new", "cents", bake_s=1)
+    assert "lacks the revision cents" in caplog.text
+    assert await shop.columns_after(10) == {"euros", "fax"}
+    assert "lacks the revision cents" in await shop.why()
+    shop.project.upgrade()
+    await shop.cluster.advance(seconds=10)
+    assert "lacks" not in await shop.why()
+
+
+async def test_a_delay_on_the_expansion_counts(shop):
+    await shop.start("old")
+    shop.project.add("add", "SELECT 1", expand="a", top="contract_after = timedelta(minutes=1)")
+    shop.project.add("drop", "ALTER TABLE account DROP fax", contract="a")
+    await (await shop.deploy("new", "a")).wait_migrated("a")
+    assert "fax" in await shop.columns_after(50)
+    assert "fax" not in await shop.columns_after(20)
+
+
+async def test_a_forgotten_name_does_not_pass_as_retired(shop):
+    shop.project.add("drop", "remove_column('account', 'fax')", expand="no-fax")
+    shop.project.upgrade()
+    await shop.start("a", "1-dropped", "titles", bake_s=1)
+    assert "fax" in await shop.columns_after(10)
+    assert "Append 'no-fax'" in await shop.why()
+    await (await shop.deploy("b", "1-dropped", "titles", "no-fax")).wait_migrated("no-fax")
+    assert "fax" not in shop.project.columns()
+
+
+async def test_the_remedy_for_a_dump_of_another_cluster_works(shop):
+    await shop.start("old", "titles")
+    shop.project.sql("UPDATE peerupgrade_fence SET epoch = 99")
+    shop.gated_change()
+    node = await shop.deploy("new", "titles", "cents", bake_s=1)
+    await shop.cluster.advance(seconds=10)
+    shop.project.sql(re.search("dump.*`(DELETE.*?)`", await shop.why())[1])
+    await node.wait_migrated("cents")
+    assert shop.project.sql("SELECT * FROM account") == [(1, None, 700)]

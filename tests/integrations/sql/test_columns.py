@@ -1,6 +1,5 @@
 """`replace_column` and `remove_column` serve two releases at once."""
 
-import asyncio
 import threading
 
 import pytest
@@ -8,9 +7,7 @@ import sqlalchemy as sa
 from alembic.util import CommandError
 from sqlalchemy.exc import DBAPIError, IntegrityError
 
-from peerupgrade import Node, Settings
 from peerupgrade.errors import ConfigError
-from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.sql.columns import work
 from tests.support.guide import programs
 from tests.support.waiting import wait_until
@@ -22,26 +19,10 @@ CENTS = "replace_column('account', 'euros', 'cents', up='euros * 100', down='cen
 RENAME = "replace_column('account', 'euros', 'balance')"
 
 
-def change(project, *lines):
-    project.add("cents", *lines, expand="cents")
-    project.upgrade()
-
-
-def finish(project):
-    async def start():
-        node = Node(Settings(standalone=True, changes=["cents"]))
-        Schema(node, project.url, project.directory)
-        async with node:
-            pass
-
-    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-        runner.run(start())
-
-
 @both
 def test_each_release_reads_what_the_other_writes(project):
     project.begin()
-    change(project, CENTS)
+    project.change(CENTS)
     for statement, number, expected in [
         ("SELECT 1", 1, (7, 700)),
         ("UPDATE account SET euros = euros + 1", 1, (8, 800)),
@@ -55,7 +36,7 @@ def test_each_release_reads_what_the_other_writes(project):
     ]:
         project.sql(statement)
         assert project.sql(f"SELECT euros, cents FROM account WHERE id = {number}") == [expected]
-    finish(project)
+    project.finish()
     assert project.columns() == {"cents", "fax"}
     assert project.sql("UPDATE account SET cents = cents + 1 WHERE id = 3 RETURNING cents") == [
         (426,)
@@ -65,7 +46,7 @@ def test_each_release_reads_what_the_other_writes(project):
 @both
 def test_filling_leaves_the_old_values_as_they_are(project, caplog):
     project.begin()
-    change(project, "replace_column('account', 'euros', 'odd', up='euros % 2', down='odd')")
+    project.change("replace_column('account', 'euros', 'odd', up='euros % 2', down='odd')")
     assert project.sql("SELECT euros, odd FROM account") == [(7, 1)]
     assert "does not restore 1 of 1 values" in caplog.text
 
@@ -73,7 +54,7 @@ def test_filling_leaves_the_old_values_as_they_are(project, caplog):
 @both
 def test_not_null_the_default_and_indexes_are_carried_over(project):
     project.begin("integer NOT NULL DEFAULT 5", "CREATE UNIQUE INDEX ix_euros ON account (euros)")
-    change(project, CENTS.replace("100')", "100', default='500')"))
+    project.change(CENTS.replace("100')", "100', default='500')"))
     project.sql("INSERT INTO account (id, euros) VALUES (2, 2)")
     project.sql("INSERT INTO account (id, cents) VALUES (3, 300)")
     assert project.sql("SELECT euros, cents FROM account WHERE id > 1") == [(2, 200), (3, 300)]
@@ -83,7 +64,7 @@ def test_not_null_the_default_and_indexes_are_carried_over(project):
             with pytest.raises(IntegrityError):
                 project.sql(f"UPDATE account SET cents = {value} WHERE id = 9")
         project.sql("DELETE FROM account WHERE id = 9")
-        finish(project)
+        project.finish()
     assert [one["name"] for one in sa.inspect(project.engine).get_indexes("account")] == [
         "ix_cents"
     ]
@@ -92,9 +73,9 @@ def test_not_null_the_default_and_indexes_are_carried_over(project):
 @postgresql
 def test_a_unique_constraint_is_carried_over(project):
     project.begin("integer NOT NULL UNIQUE")
-    change(project, RENAME)
+    project.change(RENAME)
     project.sql("INSERT INTO account (id, balance) VALUES (2, 7) ON CONFLICT (balance) DO NOTHING")
-    finish(project)
+    project.finish()
     (constraint,) = sa.inspect(project.engine).get_unique_constraints("account")
     assert constraint["name"] == "account_balance_key"
 
@@ -113,7 +94,7 @@ def test_a_unique_constraint_is_carried_over(project):
 def test_what_would_be_lost_is_refused_by_name(project, column, more, named):
     project.begin(column, more)
     with pytest.raises(ConfigError, match=named):
-        change(project, RENAME)
+        project.change(RENAME)
     assert project.columns() == {"euros", "fax"}
 
 
@@ -121,7 +102,7 @@ def test_what_would_be_lost_is_refused_by_name(project, column, more, named):
 def test_a_mistake_in_an_expression_changes_nothing(project):
     project.begin("integer NOT NULL")
     with pytest.raises(DBAPIError, match="pence"):
-        change(project, CENTS.replace("cents /", "pence /"))
+        project.change(CENTS.replace("cents /", "pence /"))
     assert project.columns() == {"euros", "fax"}
     with pytest.raises(IntegrityError):
         project.sql("UPDATE account SET euros = NULL")
@@ -145,7 +126,7 @@ def test_batches_are_committed_and_an_interrupted_fill_goes_on(project, monkeypa
     with monkeypatch.context() as patched:
         patched.setattr(work.fill_all, "__defaults__", (lambda _: 1 / 0,))
         with pytest.raises(ZeroDivisionError):
-            change(project, "replace_column('Order', 'from', 'To')")
+            project.change("replace_column('Order', 'from', 'To')")
     assert project.sql('SELECT count("To") FROM "Order"') == [(4,)]
     project.upgrade()
     assert project.sql('SELECT count("To") FROM "Order"') == [(10,)]
@@ -170,7 +151,7 @@ def test_a_later_revision_finds_the_column_filled_and_may_copy_the_table(project
 )
 def test_a_column_is_not_changed_again_meanwhile(project, line):
     project.begin()
-    change(project, CENTS)
+    project.change(CENTS)
     project.add("again", line, expand="again")
     with pytest.raises((ConfigError, CommandError), match="revision cents"):
         project.upgrade()
@@ -182,7 +163,7 @@ def test_a_downgrade_needs_no_code(project, is_new):
     project.begin(
         "integer NOT NULL", "CREATE INDEX ix_euros ON account (euros)", upgrade=not is_new
     )
-    change(project, CENTS, "remove_column('account', 'fax')")
+    project.change(CENTS, "remove_column('account', 'fax')")
     assert project.columns() == ({"cents"} if is_new else {"euros", "cents", "fax"})
     project.sql("UPDATE account SET cents = cents + 100")
     project.alembic("downgrade", "first")
@@ -197,18 +178,18 @@ def test_a_downgrade_needs_no_code(project, is_new):
 def test_a_required_column_is_removed_only_with_a_default(project):
     project.begin("integer NOT NULL")
     with pytest.raises(ConfigError, match="could not insert rows"):
-        change(project, "remove_column('account', 'euros')")
+        project.change("remove_column('account', 'euros')")
     project.head = "first"
-    change(project, "remove_column('account', 'euros', default='0')")
+    project.change("remove_column('account', 'euros', default='0')")
     assert project.sql("INSERT INTO account (id) VALUES (2) RETURNING euros") == [(0,)]
-    finish(project)
+    project.finish()
     assert project.columns() == {"fax"}
 
 
 @postgresql
 def test_requests_do_not_queue_behind_an_expansion_that_waits(project):
     project.begin()
-    upgrading = threading.Thread(target=change, args=(project, CENTS))
+    upgrading = threading.Thread(target=project.change, args=(CENTS,))
     with project.engine.begin() as report:
         report.exec_driver_sql("SELECT * FROM account")
         upgrading.start()
@@ -239,8 +220,8 @@ def test_the_drop_finds_the_table_that_the_search_path_had_chosen(project):
         "CREATE SCHEMA tenant",
         "CREATE TABLE tenant.account (LIKE account INCLUDING ALL)",
     )
-    change(project, "SET search_path TO tenant, public", RENAME)
-    finish(project)
+    project.change("SET search_path TO tenant, public", RENAME)
+    project.finish()
     assert project.columns() == {"euros", "fax"}
     with pytest.raises(DBAPIError):
         project.sql("SELECT euros FROM tenant.account")
@@ -250,7 +231,7 @@ def test_a_row_that_a_trigger_protects_is_not_lost(project):
     project.begin(
         "integer", "CREATE TRIGGER locked BEFORE UPDATE ON account BEGIN SELECT RAISE(IGNORE); END"
     )
-    for step in (lambda: change(project, RENAME), lambda: finish(project)):
+    for step in (lambda: project.change(RENAME), lambda: project.finish()):
         with pytest.raises(ConfigError, match="prevents the update for the key 1"):
             step()
     assert "euros" in project.columns()
@@ -260,8 +241,7 @@ def test_a_row_that_a_trigger_protects_is_not_lost(project):
 def test_a_value_that_cannot_be_converted_leaves_no_trigger(project):
     project.begin("integer", "CREATE TYPE kind AS ENUM ('a')", "UPDATE account SET fax = 'b'")
     with pytest.raises(DBAPIError, match="invalid input value"):
-        change(
-            project,
+        project.change(
             "replace_column('account', 'fax', 'k', sa.Enum(name='kind'), up='fax::kind', down='k')",
         )
     assert project.columns() == {"euros", "fax"}
