@@ -53,7 +53,7 @@ OWN_FILES = {
     "cli/run/init.py": "the unit in the package",
     "guide/__init__.py": "the guide",
     "testing/gates.py": "Python modules, which declare their encoding",
-    "integrations/sql/footprint.py": "source code, which Python decodes",
+    "integrations/sql/labels.py": "source code, which Python decodes",
     "upgradetest/processes.py": "what a program has printed",
     "upgradetest/releases.py": "the first bytes of a database",
     "ui/__init__.py": "the page in the package",

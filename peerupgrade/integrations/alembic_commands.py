@@ -26,9 +26,11 @@ project has such revisions.
 from __future__ import annotations
 
 import logging
+import operator
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import cache, partial, wraps
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
@@ -39,6 +41,7 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.labels import (
     CONTRACT,
     EXPAND,
+    footprint_of,
     has_phase,
     has_release,
     is_labelled,
@@ -123,22 +126,26 @@ def _wrap_run_migrations() -> None:
     @wraps(run_migrations)
     def run(context: MigrationContext, /, *args: Any, **options: Any) -> Any:
         with ExitStack() as stack:
-            afterwards = _prepare_command(context, stack)
-            result = run_migrations(context, *args, **options)
-            for finish in afterwards:
+            command = _prepare_command(context, stack)
+            result = command.run(partial(run_migrations, context, *args, **options))
+            for finish in command.afterwards:
                 finish()
             return result
 
     MigrationContext.run_migrations = run  # type: ignore[assignment, method-assign]
 
 
-def _prepare_command(context: MigrationContext, stack: ExitStack) -> list[Callable[[], None]]:
-    """Adapt the running command as far as the project needs it, until `stack` is closed.
+@dataclass(slots=True)
+class _Command:
+    """How a command runs its revisions, and what must follow the last one."""
 
-    Returns:
-        A list to which the command adds what must follow its last revision.
-    """
-    afterwards: list[Callable[[], None]] = []
+    run: Callable[[Callable[[], Any]], Any] = operator.call
+    afterwards: list[Callable[[], None]] = field(default_factory=list)
+
+
+def _prepare_command(context: MigrationContext, stack: ExitStack) -> _Command:
+    """Adapt the running command as far as the project needs it, until `stack` is closed."""
+    command = _Command()
     scripts, is_ours = None, False
     # Whatever fails here must not stop a project. Alembic reports broken revisions by itself.
     with suppress(Exception):
@@ -148,7 +155,8 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> list[Callab
             scripts = context.script
             is_ours = scripts is not None and any(map(is_labelled, scripts.walk_revisions()))
     if scripts is None:
-        return afterwards
+        return command
+    stack.enter_context(_without_tracebacks())
 
     def replace(name: str, steps: Callable[..., Any]) -> None:
         own = vars(scripts)
@@ -160,20 +168,54 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> list[Callab
 
     if is_ours:
         _require_known_alembic()
-        replace("_upgrade_revs", partial(_upgrade_steps, afterwards))
-        replace("_downgrade_revs", _downgrade_steps)
+        replace("_upgrade_revs", partial(_upgrade_steps, command.afterwards))
+        replace("_downgrade_revs", partial(_downgrade_steps, command.afterwards))
         replace("_stamp_revs", _stamp_steps)
         connection = _connection(context)
         if connection is not None:
             from peerupgrade.integrations.sql.lock import exclusive
             from peerupgrade.integrations.sql.pooler import unprepared
+            from peerupgrade.integrations.sql.privileges import explaining_denials
+            from peerupgrade.integrations.sql.table_locks import repeating
 
+            stack.enter_context(explaining_denials(connection.engine.url))
             stack.enter_context(unprepared(connection))
             stack.enter_context(exclusive(connection))
+            if _repeats_as_a_whole(context, scripts, connection):
+                command.run = partial(repeating, connection, enter=command.afterwards.clear)
     with suppress(AttributeError, TypeError):
         replace("_upgrade_revs", _without_wrong_labels)
         replace("_upgrade_revs", _no_steps_if_ahead)
-    return afterwards
+    return command
+
+
+def _repeats_as_a_whole(
+    context: MigrationContext, scripts: ScriptDirectory, connection: Connection
+) -> bool:
+    """Return True if a change of a column can free its locks only with all earlier revisions."""
+    from peerupgrade.integrations.sql.transactions import is_autocommit, may_commit
+
+    if may_commit(context) or is_autocommit(connection):
+        return False
+    return any(
+        footprint_of(one).uses_helpers for one in filter(is_labelled, scripts.walk_revisions())
+    )
+
+
+@contextmanager
+def _without_tracebacks() -> Iterator[None]:
+    """Make our refusals errors of Alembic, too, which it prints as one line."""
+    try:
+        yield
+    except ConfigError as error:
+        if type(error) is not ConfigError:
+            raise
+        from alembic.util import CommandError
+
+        class RefusedRevisionError(ConfigError, CommandError):
+            pass
+
+        raise RefusedRevisionError(error.message, hint=error.hint) from error
 
 
 def _may_migrate(context: MigrationContext) -> bool:
@@ -229,8 +271,6 @@ def _upgrade_steps(
 
 def _has_tables(context: MigrationContext, steps: list[RevisionStep]) -> bool:
     """Return True if the revisions concern a table that is older than all of them."""
-    from peerupgrade.integrations.sql.footprint import footprint_of
-
     connection = _connection(context)
     tables = set(inspect(connection).get_table_names()) if connection is not None else set()
     labelled = (footprint_of(step.revision) for step in steps if is_labelled(step.revision))
@@ -260,8 +300,6 @@ def _is_meant(context: MigrationContext, scripts: ScriptDirectory, script: Scrip
     """Return True if what a revision has of a label is not there for another purpose."""
     if not has_phase(script) and not has_release(script):
         return False
-    from peerupgrade.integrations.sql.footprint import footprint_of
-
     footprint = footprint_of(script)
     if not footprint.variables.isdisjoint(("release", "phase")):
         return False
@@ -324,6 +362,7 @@ def _is_ahead(scripts: ScriptDirectory, heads: Any, connection: Connection) -> b
 
 
 def _downgrade_steps(
+    afterwards: list[Callable[[], None]],
     context: MigrationContext,
     scripts: ScriptDirectory,
     usual: Callable[..., list[RevisionStep]],
@@ -333,7 +372,9 @@ def _downgrade_steps(
     from peerupgrade.integrations.sql.steps import Steps
 
     steps = usual(destination, current_rev)
-    Steps(context, scripts).downgrading(steps)
+    adapter = Steps(context, scripts)
+    adapter.downgrading(steps)
+    afterwards.append(adapter.validate)
     return steps
 
 

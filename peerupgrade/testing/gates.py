@@ -17,7 +17,8 @@ from pathlib import Path
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, NotFoundError, VersionError
-from peerupgrade.testing.revisions import assigned, breaking_operations, unlabelled
+from peerupgrade.reading.footprint import read_footprint
+from peerupgrade.testing.revisions import assigned, unlabelled
 
 _CALLS = ("is_active", "on_acting", "before", "migration", "format")
 _LASTING = ("format", "expand", "contract")  # old data and new databases need them
@@ -121,7 +122,7 @@ def find_gates(paths: Iterable[Path], releases: Releases) -> list[Gate]:
         )
         judged += [replace(gate, problem=releases.judge(gate)) for gate in gates]
         if path in forgotten:
-            found = breaking_operations(tree)
+            found = sorted(read_footprint(tree, {}).breaking)
             judged += [Gate(path, line, name, "", Problem.UNLABELLED) for line, name in found]
     return judged
 
@@ -228,7 +229,7 @@ class _Finder:
             return
         yield Gate(self._path, 1, phase, release)
         if phase == "expand":
-            for line, name in breaking_operations(self._tree):
+            for line, name in sorted(read_footprint(self._tree, {}).breaking):
                 yield Gate(self._path, line, name, release, Problem.BREAKS)
 
     def _name(self, call: ast.Call) -> str | None:

@@ -16,6 +16,7 @@ from benchmarks.gossip import _all_failed, _counts, _our_changes, our_cluster
 from benchmarks.results import chance, compare, keep
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.loadtest.crowd import form, store_place
+from tests.support import postgres
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -137,6 +138,14 @@ MEASURED = {
         ("plan", ["--scale", "0.1"]),
         pytest.param("scale", ["--nodes", "10,50", "--scale", "0.1"], marks=pytest.mark.trial),
         ("simulator", ["--scale", "0.01"]),
+        pytest.param(
+            "columns",
+            ["--scale", "0.002"],
+            marks=[
+                pytest.mark.trial,
+                pytest.mark.skipif(not postgres.IS_INSTALLED, reason="apt install postgresql"),
+            ],
+        ),
     ],
 )
 def test_benchmarks_measure_the_figures_of_their_goals(tmp_path, capsys, name, options):

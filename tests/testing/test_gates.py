@@ -176,6 +176,11 @@ def downgrade():
         'op.execute("ALTER TABLE notes ADD author text NOT NULL")',
         'op.execute(sa.text("alter table notes alter column text type int"))',
         'with op.batch_alter_table("notes") as notes: notes.drop_column("text")',
+        'tidy()\ndef tidy(): op.drop_column("notes", "text")',
+        'for step in [tidy]: step()\ndef tidy(): op.drop_table("notes")',
+        'globals()["upgrade_" + name]()\ndef upgrade_users(): op.drop_table("notes")',
+        'op.execute(SQL)\nSQL = sa.text("DROP TABLE notes")',
+        'for name in ("a", "b"): op.execute(f"ALTER TABLE notes DROP {name}")',
     ],
 )
 def test_an_expansion_must_not_break_old_programs(tmp_path, operation):

@@ -1,10 +1,13 @@
 """The parts behind `integrations.alembic` and its plugin. Programs import none of them.
 
-labels, footprint, history    what the revisions say
+labels, history               what the revisions say
 ledger, fence, lock, pooler   what the database records, and who may change it
+transactions, table_locks     how the application is kept from waiting
+sqlstates, privileges         what the errors of the database mean
 steps, autogenerate           what Alembic's commands do differently
 columns/                      `replace_column` and `remove_column`
 models                        what the ORM maps
-backfills, contractions       the work that is left to the nodes
-database, ahead               when a node does that work
+backfills, backfill_record    what the nodes fill
+contractions, old_columns     what the nodes remove
+database, contractor, ahead   when a node does that work
 """

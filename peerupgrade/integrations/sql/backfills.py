@@ -84,7 +84,9 @@ class Registered:
             return False
         if known.get(Note.RELEASE, release) == Filling.DONE:
             return True
-        has_expansion = any(one.phase == EXPAND for one in self.history.of(self.version))
+        has_expansion = any(
+            one.phase == EXPAND and not one.contracts for one in self.history.of(self.version)
+        )
         if is_active and has_expansion and self.is_unrecorded(state):
             return True
         former_names = begun - {one.name for one in registered if one.version == self.version}

@@ -8,12 +8,15 @@ A contraction cannot be undone, so all of this must hold:
   the one before it, so each member notes its models in the database. After the last such member,
   another bake time keeps the way back open.
 - It does not overtake a due contraction that concerns the same table or column.
+- No value is lost with an old column, and nothing needs it; `old_columns` looks for that.
 """
 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 
 import sqlalchemy as sa
 from msgspec.structs import replace
@@ -21,17 +24,19 @@ from msgspec.structs import replace
 from peerupgrade.core.data.contractions import HAS_DELAY, Clearance, Wait
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import work
-from peerupgrade.integrations.sql.columns.change import changes_of
 from peerupgrade.integrations.sql.fence import Fence
-from peerupgrade.integrations.sql.footprint import Name
 from peerupgrade.integrations.sql.history import History, Revision, State, operations
 from peerupgrade.integrations.sql.labels import CONTRACT
 from peerupgrade.integrations.sql.ledger import Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
 from peerupgrade.integrations.sql.models import MappedColumn, existing, mapped_columns
 from peerupgrade.integrations.sql.steps import OF_CONTRACTION, dependency, due_footprint
+from peerupgrade.integrations.sql.table_locks import briefly, repeating
+from peerupgrade.reading.footprint import Name
 
 _log = logging.getLogger("peerupgrade")
+
+_ATTEMPTS = 6  # after these, operators are told, and the cluster tries again later
 
 
 class _StillMappedError(Exception):
@@ -71,26 +76,26 @@ class Contractions:
             if known.is_due(revision.id) and known.get(kind, revision.id) is None:
                 ledger.write(connection, kind, revision.id, now_ms)
 
-    def attempt(self, revision: Revision, fence: Fence, clearance: Clearance | None) -> Wait | None:
-        """Run a contraction, or return why it waits. A standalone node has no `clearance`."""
+    def check(self, revision: Revision, fence: Fence, clearance: Clearance | None) -> Wait | None:
+        """Return why a contraction waits. A standalone node has no `clearance`."""
         with self._engine.begin() as connection:
             fence.enter(connection)
             known = Ledger.read(connection)
             if not known.is_due(revision.id):
                 return None
             timing = self._timing(connection, revision, known, clearance) if clearance else None
-            wait = self._obstacle(revision, known) or timing
-        if wait is None:
-            try:
-                self._run(revision, fence)
-            except _StillMappedError as error:
-                wait = _still_mapped(column := error.args[0])
-                with self._engine.begin() as connection:
-                    ledger.write(connection, Note.REMOVES, revision.id, "", "\n".join(column.name))
-            except Exception as error:
-                error.add_note(f"That happened in the contraction {revision.id}.")
-                raise
-        return wait and about(revision, wait)
+            return self._obstacle(revision, known) or timing
+
+    def run(self, revision: Revision, fence: Fence) -> Wait | None:
+        """Run a hand-written contraction that has passed `check`, or return why it must wait."""
+        try:
+            self._run(revision, fence)
+        except _StillMappedError as error:
+            column = error.args[0]
+            with self._engine.begin() as connection:
+                ledger.write(connection, Note.REMOVES, revision.id, "", "\n".join(column.name))
+            return _still_mapped(column)
+        return None
 
     def _obstacle(self, revision: Revision, known: Ledger) -> Wait | None:
         if column := self._mapping(revision, known):
@@ -138,32 +143,38 @@ class Contractions:
         with self._engine.connect() as connection:
             context = self._history.context(connection)
             # The fence lets one node work at a time, but only until the first commit.
-            commits = revision.phase == CONTRACT and revision.footprint.commits
+            commits = revision.footprint.commits
             with (
                 exclusive(connection) if commits else nullcontext(),
                 operations(context),
                 context.begin_transaction(_per_migration=True),
             ):
-                fence.enter(connection)
-                known = Ledger.read(connection)
-                if not known.is_due(revision.id):
-                    return
-                if revision.phase == CONTRACT:
-                    self._upgrade(connection, revision)
-                for change in changes_of(known, revision.id):
-                    work.contract(connection, revision.id, change)
-                fence.enter(connection)
-                ledger.set_phase(connection, revision.id, CONTRACT)
-                ledger.erase(connection, revision.id, *OF_CONTRACTION)
-                work.restore_triggers(connection)
-        _log.info("The contraction %s has run.", revision.id)
+                fenced(connection, fence, partial(self._upgrade, connection, revision, fence))
 
-    def _upgrade(self, connection: sa.Connection, revision: Revision) -> None:
+    def _upgrade(self, connection: sa.Connection, revision: Revision, fence: Fence) -> None:
         """Run a revision, and check the result, because its source may not show all it removes."""
+        if not Ledger.read(connection).is_due(revision.id):
+            return
         mapped = existing(connection, mapped_columns(self._history.modules))
         revision.script.module.upgrade(**self._history.arguments(revision.script))
         if lost := mapped - existing(connection, mapped):
             raise _StillMappedError(min(lost, key=str))
+        fence.enter(connection)
+        note_contracted(connection, revision)
+
+
+def fenced(connection: sa.Connection, fence: Fence, change: Callable[[], object]) -> None:
+    """Change tables behind the fence, and give way to the application a few times."""
+    enter = partial(fence.enter, connection)
+    repeating(connection, lambda: briefly(connection, change), enter, _ATTEMPTS)
+
+
+def note_contracted(connection: sa.Connection, revision: Revision) -> None:
+    """Record in a contraction's last transaction that it has run."""
+    ledger.set_phase(connection, revision.id, CONTRACT)
+    ledger.erase(connection, revision.id, *OF_CONTRACTION)
+    work.restore_triggers(connection)
+    _log.info("The contraction %s has run.", revision.id)
 
 
 def about(revision: Revision, wait: Wait) -> Wait:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -32,14 +31,16 @@ from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.ahead import check_ahead, report_early
 from peerupgrade.integrations.sql.backfills import Registered
 from peerupgrade.integrations.sql.columns import work
+from peerupgrade.integrations.sql.columns.batches import cancellable_pause
+from peerupgrade.integrations.sql.columns.filling import fill_all
 from peerupgrade.integrations.sql.contractions import Contractions, about
+from peerupgrade.integrations.sql.contractor import Contractor
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.history import History, Revision, State
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
 from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
 from peerupgrade.integrations.sql.privileges import denial, explaining_denials
-from peerupgrade.runtime.life.catching_up import read_clearance
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 from peerupgrade.wording.secrecy import masked
@@ -59,6 +60,9 @@ class SqlDatabase:
     def __init__(self, node: Node, engine: sa.Engine, history: History, name: str) -> None:
         self._node, self._engine, self._history, self.name = node, engine, history, name
         self._contractions = Contractions(engine, history)
+        self._contractor = Contractor(
+            node, engine, self._contractions, lambda: Lookout(name, self.fingerprint)
+        )
         self.backfills: list[Registered] = []
         self.latency = LatencyMeter()
         self._prepared: tuple[object, Version | None] = (None, None)  # the run and its version
@@ -247,12 +251,6 @@ class SqlDatabase:
 
     async def _expand(self, missing: Sequence[Revision], fence: Fence) -> None:
         """Apply revisions and fill new columns, under the lock that Alembic's commands use."""
-        is_cancelled = False
-
-        def pause(seconds: float) -> None:
-            if is_cancelled:
-                raise InterruptedError
-            time.sleep(seconds)
 
         def expand(connection: sa.Connection) -> None:
             context = self._history.context(connection)
@@ -260,12 +258,10 @@ class SqlDatabase:
                 for revision in missing:
                     self._history.apply(connection, revision.id, fence)
                 own = (revision.id for revision in self._history.revisions)
-                work.fill_all(context, work.unfilled(Ledger.read(connection), own), pause)
+                fill_all(context, work.unfilled(Ledger.read(connection), own), pause)
 
-        try:
+        with cancellable_pause() as pause:
             await self._connected(expand)
-        finally:
-            is_cancelled = True
 
     async def _prepare_alone(self, installed: Version | None) -> None:
         state = await self._state_at_start()
@@ -283,7 +279,7 @@ class SqlDatabase:
         for lack in await self._fill_up(state, installed):
             _log.warning("%s", lack.reason)
         for revision in due:
-            if wait := await in_thread(self._contractions.attempt, revision, self._fence(), None):
+            if wait := await self._contractor.attempt(revision, self._fence(), None):
                 _log.warning("%s", wait.reason)
 
     # --- the hooks of a raise ---------------------------------------------------------------------
@@ -327,8 +323,7 @@ class SqlDatabase:
     async def contract(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Run the contractions of a version after the raise. `catch_up` gets those that wait."""
         fence, version = self._fence(hook.epoch), revisions[0].version
-        lookout = Lookout(self.name, self.fingerprint)
-        clearance = await read_clearance(internals_of(self._node).started, lookout)
+        clearance = await self._contractor.clearance()
         for revision in revisions:
             await self._apply(revision, fence)
         await self._fill_up(state := await self._state(), version)
@@ -341,7 +336,7 @@ class SqlDatabase:
             if revision.id in ancestors and revision.version <= version:
                 await self._note(revision, fence, Note.CLEARED, clearance)
         for number, revision in enumerate(revisions, 1):
-            await in_thread(self._contractions.attempt, revision, fence, clearance)
+            await self._contractor.attempt(revision, fence, clearance)
             await hook.save(revision.id, done=number, total=len(revisions))
 
     async def _note(
@@ -384,7 +379,7 @@ class SqlDatabase:
                     return _lacking(revision.id)
                 await self._expand([revision], fence)  # this only marks contractions as due
             await self._note(revision, fence, Note.CLEARED, clearance)
-        return await in_thread(self._contractions.attempt, revision, fence, clearance)
+        return await self._contractor.attempt(revision, fence, clearance)
 
 
 def _urgency(wait: Wait) -> tuple[bool, bool, int]:
@@ -400,6 +395,7 @@ def _lacking(revision: str) -> Wait:
 
 def _unlisted(name: str) -> Wait:
     return Wait(
-        f"its change is not in `changes`, and was never seen active in this database. Append {name!r} to `changes`",
+        f"its change is not in `changes`, and was never seen active in this database. Append"
+        f" {name!r} to `changes`",
         needs_operator=True,
     )

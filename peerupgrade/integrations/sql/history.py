@@ -20,10 +20,10 @@ from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, VersionError
 from peerupgrade.integrations.sql.fence import Fence
-from peerupgrade.integrations.sql.footprint import Footprint, footprint_of
-from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, label
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Ledger, clusters, masters
 from peerupgrade.integrations.sql.steps import Steps
+from peerupgrade.reading.footprint import Footprint
 
 _OPERATIONS: dict[int, Any] = {}  # locks by process, because a fork may copy one that is held
 

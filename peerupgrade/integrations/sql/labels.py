@@ -1,11 +1,15 @@
-"""The variables `release` and `phase`, by which an Alembic revision becomes part of an upgrade."""
+"""What a revision says: its label, which consists of `release` and `phase`, and its footprint."""
 
 from __future__ import annotations
 
+import ast
 from difflib import get_close_matches
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from peerupgrade.errors import ConfigError
+from peerupgrade.reading import bounded
+from peerupgrade.reading.footprint import Footprint, read_footprint
 
 if TYPE_CHECKING:  # this module is loaded while Alembic is
     from alembic.script import Script
@@ -61,3 +65,12 @@ def wrong_label(script: Script) -> ConfigError:
         hint=f"give both as strings, and {EXPAND!r} or {CONTRACT!r} as the phase; rename a"
         " variable that means something else",
     )
+
+
+def footprint_of(script: Script) -> Footprint:
+    """Return what a revision's `upgrade` does, as far as its source tells."""
+    try:
+        tree = ast.parse(bounded.file_bytes(Path(script.path)))
+    except (OSError, SyntaxError, ValueError):  # only its bytecode is deployed
+        return Footprint(is_complete=False)
+    return read_footprint(tree, vars(script.module))

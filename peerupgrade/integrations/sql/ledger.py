@@ -53,6 +53,9 @@ class Note(StrEnum):
     PARENTS = "parents"  # of a revision that older releases can live with, one in each line
     COLUMN = "column"  # by column: a `ColumnChange` whose old column is still there
     DROPPED = "dropped"  # the same afterwards, for a downgrade
+    RETURNING = "returning"  # by column: the opposite change, which a downgrade has begun
+    DOWNGRADED = "downgraded"  # that downgrade has already run the revision's own function
+    FINDING = "finding"  # a `Wait`: what the last look at the old columns has shown, and until when
     REMOVES = "removes"  # by column: a removal that only running the contraction has shown
     CLEARED = "cleared"  # since when no older release runs, by the store's clock
     MAPPED = "mapped"  # by member: the model that maps what the contraction removes

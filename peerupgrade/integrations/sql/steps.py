@@ -16,12 +16,14 @@ import sqlalchemy as sa
 from alembic.util import CommandError, to_tuple
 
 from peerupgrade.integrations.sql import backfill_record, ledger
-from peerupgrade.integrations.sql.columns import work
-from peerupgrade.integrations.sql.columns.change import changes_of
-from peerupgrade.integrations.sql.columns.operations import RUNNING, Expansion
-from peerupgrade.integrations.sql.footprint import Footprint, Name, footprint_of
-from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, label
+from peerupgrade.integrations.sql.columns import filling, reverting, work
+from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
+from peerupgrade.integrations.sql.columns.expansion import RUNNING, Running
+from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Filling, Ledger, Note
+from peerupgrade.integrations.sql.table_locks import briefly
+from peerupgrade.integrations.sql.transactions import committed, may_commit
+from peerupgrade.reading.footprint import Footprint, Name
 
 if TYPE_CHECKING:
     from alembic.runtime.migration import MigrationContext, RevisionStep
@@ -29,7 +31,14 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
-OF_CONTRACTION = (Note.REMOVES, Note.CLEARED, Note.MAPPED, Note.UNMAPPED, Note.SKIPPED)
+OF_CONTRACTION = (
+    Note.REMOVES,
+    Note.CLEARED,
+    Note.MAPPED,
+    Note.UNMAPPED,
+    Note.SKIPPED,
+    Note.FINDING,
+)
 
 
 def due_footprint(script: Script, known: Ledger) -> Footprint:
@@ -65,6 +74,8 @@ class Steps:
     ) -> None:
         self._context, self._scripts, self._is_new = context, scripts, is_new
         self._connection = None if context.as_sql else context.connection
+        self._has_locks = False  # whether the previous step has changed a column
+        self._reverted: list[ColumnChange] = []
 
     def _ledger(self) -> Ledger:
         return Ledger({}, {}) if self._connection is None else Ledger.read(self._connection)
@@ -86,6 +97,7 @@ class Steps:
         /,
         **options: Any,
     ) -> None:
+        self._separate(script)
         enter(script.revision)
         context, revision, (release, phase) = self._context, script.revision, label(script)
         own = footprint_of(script)
@@ -96,8 +108,8 @@ class Steps:
             self._warn_of_required(script, own)
             phase = DUE
         else:
-            with self._overtaking(script, own), self._expanding(script):
-                upgrade(**options)
+            with self._overtaking(script, own):
+                self._briefly(script, partial(self._run, script, partial(upgrade, **options)))
         if phase == EXPAND and self._is_new and own.uses_helpers:
             phase = CONTRACT
         if phase:
@@ -125,17 +137,44 @@ class Steps:
             for one in self._scripts.walk_revisions()
         )
 
-    @contextmanager
-    def _expanding(self, script: Script, *, reverts: bool = False) -> Iterator[None]:
-        is_expansion = label(script)[1] == EXPAND
-        expansion = Expansion(self._context, script, self._is_new, reverts)
-        token = RUNNING.set(expansion if is_expansion else None)
+    def _separate(self, script: Script) -> None:
+        """Give a revision that changes columns a transaction of its own, if that is allowed.
+
+        Otherwise it would wait with the locks of earlier revisions, and keep its own during
+        later ones.
+        """
+        had_locks, self._has_locks = self._has_locks, footprint_of(script).uses_helpers
+        is_shared = self._context.impl.transactional_ddl and not self._context.opts.get(
+            "transaction_per_migration"
+        )
+        if (
+            (had_locks or self._has_locks)
+            and is_shared
+            and self._connection is not None
+            and not self._is_new
+        ):
+            with committed(self._context):
+                pass
+
+    def _briefly(self, script: Script, run: Callable[[], None]) -> None:
+        if self._connection is not None and footprint_of(script).uses_helpers:
+            briefly(self._connection, run)
+        else:
+            run()
+
+    def _run(self, script: Script, function: Callable[[], None], *, reverts: bool = False) -> None:
+        """Call the `upgrade` or the `downgrade` of a revision."""
+        running = Running(self._context, script, self._is_new, reverts)
+        if self._connection is not None and not reverts:
+            running.watch(self._connection)
+        token = RUNNING.set(running if label(script)[1] == EXPAND else None)
         try:
-            yield
+            function()
         finally:
             RUNNING.reset(token)
         if self._connection is not None:
             work.restore_triggers(self._connection)
+            running.check()
 
     @contextmanager
     def _overtaking(self, script: Script, own: Footprint) -> Iterator[None]:
@@ -151,7 +190,7 @@ class Steps:
                 )
         unfilled = work.unfilled(known, (earlier.revision for earlier in due))
         needed = [one for one in unfilled if own.mentions(one[1].new_name) or not own.is_complete]
-        work.fill_all(self._context, needed)
+        filling.fill_all(self._context, needed)
         try:
             yield
         except Exception as error:
@@ -192,8 +231,8 @@ class Steps:
         was_idle = not self._connection.in_transaction()
         revisions = reversed([script.revision for script in self._scripts.walk_revisions()])
         unfilled = work.unfilled(self._ledger(), revisions)
-        if work.may_commit(self._context):
-            work.fill_all(self._context, unfilled)
+        if may_commit(self._context):
+            filling.fill_all(self._context, unfilled)
         elif unfilled:
             log.info("New columns are filled when the node starts, because env.py owns the commit")
         if was_idle:  # Alembic would not commit a later command in a transaction that was left open
@@ -215,19 +254,47 @@ class Steps:
 
     def _downgrade(self, script: Script, downgrade: Callable[..., None], /, **options: Any) -> None:
         context, revision, (release, phase) = self._context, script.revision, label(script)
-        known = self._ledger()
-        ledger.create(context, self._connection)
-        if known.phases.get(revision) != DUE:
-            with self._expanding(script, reverts=True):
-                downgrade(**options)
-        if self._connection is not None:
-            work.revert(self._connection, revision)
+        self._separate(script)
+        known, connection = self._ledger(), self._connection
+        ledger.create(context, connection)
+        has_changes = any(
+            known.named(kind, revision) for kind in (Note.COLUMN, Note.DROPPED, Note.RETURNING)
+        )
+        run = partial(self._run, script, partial(downgrade, **options), reverts=True)
+        if connection is not None and has_changes:
+            self._revert(connection, revision, run)
+        elif known.phases.get(revision) != DUE:
+            run()
         ledger.set_phase(context, revision, "")
         ledger.erase(context, revision, Note.PARENTS, *OF_CONTRACTION)
         if phase == EXPAND:
             is_partial = self._is_follow_up(script)
             if _may_have_backfills(script) or not is_partial:
                 backfill_record.note_downgrade(context, known, release, is_partial=is_partial)
+
+    def _revert(
+        self, connection: sa.Connection, revision: str, downgrade: Callable[[], None]
+    ) -> None:
+        def begin() -> None:
+            downgrade()
+            briefly(connection, lambda: reverting.begin(connection, revision))
+            ledger.write(connection, Note.DOWNGRADED, revision, "")
+
+        known = self._ledger()
+        if known.get(Note.DOWNGRADED, revision) is None:
+            reverting.report_losses(self._context, connection, revision)
+            briefly(connection, begin)
+        reverting.finish(self._context, connection, revision)
+        ledger.erase(connection, revision, Note.DOWNGRADED)
+        self._reverted += changes_of(known, revision)
+
+    def validate(self) -> None:
+        """Validate the foreign keys that have returned, at the end of a downgrade."""
+        for change in self._reverted:
+            assert self._connection is not None
+            reverting.validate_foreign_keys(
+                self._context, work.statements(self._connection, change)
+            )
 
 
 def _may_have_backfills(expansion: Script) -> bool:

@@ -1,6 +1,7 @@
 """An Alembic project with a table of accounts, on SQLite and on PostgreSQL."""
 
 import asyncio
+from copy import copy
 
 import pytest
 import sqlalchemy as sa
@@ -59,6 +60,21 @@ class Project:
             top += f"\nrelease, phase = {release!r}, {phase!r}"
         self.path(name).write_text(REVISION.format(name=name, parent=self.head, top=top, code=code))
         self.head = name
+
+    def append(self, line):
+        """Edit the newest revision."""
+        path = self.path(self.head)
+        path.write_text(f"{path.read_text()}\n{line}\n")
+
+    def connect_as(self, role):
+        """Go on with a new role, and return a function that runs SQL as the superuser."""
+        superuser = copy(self)
+        self.sql(f"DROP ROLE IF EXISTS {role}; CREATE ROLE {role} LOGIN")
+        self.sql(f"GRANT USAGE ON SCHEMA public TO {role}")
+        self.url = self.url.replace("postgres@", f"{role}@")
+        self.engine = sa.create_engine(self.url, poolclass=sa.NullPool)
+        self.given["connect"] = self.engine.connect
+        return superuser.sql
 
     def path(self, name):
         return self.directory / "versions" / f"{name}.py"

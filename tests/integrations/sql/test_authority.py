@@ -10,6 +10,7 @@ from peerupgrade import Node, Settings
 from peerupgrade.core.messages.requests import SetHold, SkipMigration
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.integrations.alembic import Schema
+from peerupgrade.integrations.sql.contractor import Contractor
 
 both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 
@@ -410,3 +411,34 @@ async def test_the_remedy_for_a_dump_of_another_cluster_works(shop):
     shop.project.sql(re.search("dump.*`(DELETE.*?)`", await shop.why())[1])
     await node.wait_migrated("cents")
     assert shop.project.sql("SELECT * FROM account") == [(1, None, 700)]
+
+
+@both
+async def test_why_names_lost_values_until_a_release_accepts_them(shop):
+    await shop.start("old")
+    shop.project.change("replace_column('account', 'euros', 'n', up='euros / 2', down='n * 2')")
+    await (await shop.deploy("new", "cents", bake_s=1)).wait_migrated("cents")
+    assert "euros" in await shop.columns_after(5)
+    assert "1 value of account.euros would be lost (key 1)" in await shop.why()
+    shop.project.append(re.search(r"lossy = \S+", await shop.why())[0])
+    await shop.deploy("newer", "cents")
+    assert "euros" not in await shop.columns_after(601)
+    assert await shop.why() == ""
+
+
+@pytest.mark.parametrize("event", ["hold", "outage"])
+async def test_the_cluster_is_asked_again_after_the_comparison(shop, event, monkeypatch):
+    async def interfere(contractor):
+        monkeypatch.undo()
+        if event == "hold":
+            await contractor.node.operations.submit(SetHold("test", "wait"))
+        else:
+            shop.cluster.cut_off("a")
+        return await contractor.clearance()
+
+    shop.project.change(CENTS)
+    monkeypatch.setattr(Contractor, "clearance", interfere)
+    await shop.start("a", "cents", bake_s=1)
+    assert "euros" in await shop.columns_after(10)
+    await shop.cluster.release_hold() if event == "hold" else shop.cluster.reconnect("a")
+    assert "euros" not in await shop.columns_after(30)

@@ -8,7 +8,7 @@ from alembic.util import CommandError
 from sqlalchemy.exc import DBAPIError, IntegrityError
 
 from peerupgrade.errors import ConfigError
-from peerupgrade.integrations.sql.columns import work
+from peerupgrade.integrations.sql.columns import batches, filling
 from tests.support.guide import programs
 from tests.support.waiting import wait_until
 
@@ -48,19 +48,21 @@ def test_filling_leaves_the_old_values_as_they_are(project, caplog):
     project.begin()
     project.change("replace_column('account', 'euros', 'odd', up='euros % 2', down='odd')")
     assert project.sql("SELECT euros, odd FROM account") == [(7, 1)]
-    assert "does not restore 1 of 1 values" in caplog.text
+    assert "1 value of account.euros would be lost (key 1)" in caplog.text
 
 
-@both
-def test_not_null_the_default_and_indexes_are_carried_over(project):
-    project.begin("integer NOT NULL DEFAULT 5", "CREATE UNIQUE INDEX ix_euros ON account (euros)")
+@pytest.mark.parametrize(("dialect", "unique"), [("sqlite", ""), ("postgresql", "UNIQUE")])
+def test_not_null_the_default_and_indexes_are_carried_over(project, unique):
+    project.begin(
+        "integer NOT NULL DEFAULT 5", f"CREATE {unique} INDEX ix_euros ON account (euros)"
+    )
     project.change(CENTS.replace("100')", "100', default='500')"))
     project.sql("INSERT INTO account (id, euros) VALUES (2, 2)")
     project.sql("INSERT INTO account (id, cents) VALUES (3, 300)")
     assert project.sql("SELECT euros, cents FROM account WHERE id > 1") == [(2, 200), (3, 300)]
     for _ in ("with both columns", "after the drop"):
         assert project.sql("INSERT INTO account (id) VALUES (9) RETURNING cents") == [(500,)]
-        for value in ("NULL", "700"):
+        for value in ("NULL", "700") if unique else ("NULL",):
             with pytest.raises(IntegrityError):
                 project.sql(f"UPDATE account SET cents = {value} WHERE id = 9")
         project.sql("DELETE FROM account WHERE id = 9")
@@ -122,9 +124,9 @@ def test_batches_are_committed_and_an_interrupted_fill_goes_on(project, monkeypa
     rows = ", ".join(f"('k:{n % 3}', {n}, 'x')" for n in range(10))
     table = 'CREATE TABLE "Order" (k text, n int, "from" text, PRIMARY KEY (k, n))'
     project.begin("integer", table, f'INSERT INTO "Order" VALUES {rows}')
-    monkeypatch.setattr(work, "_BATCH_ROWS", 4)
+    monkeypatch.setattr(batches, "ROWS", 4)
     with monkeypatch.context() as patched:
-        patched.setattr(work.fill_all, "__defaults__", (lambda _: 1 / 0,))
+        patched.setattr(filling.fill_all, "__defaults__", (lambda _: 1 / 0,))
         with pytest.raises(ZeroDivisionError):
             project.change("replace_column('Order', 'from', 'To')")
     assert project.sql('SELECT count("To") FROM "Order"') == [(4,)]
@@ -231,10 +233,10 @@ def test_a_row_that_a_trigger_protects_is_not_lost(project):
     project.begin(
         "integer", "CREATE TRIGGER locked BEFORE UPDATE ON account BEGIN SELECT RAISE(IGNORE); END"
     )
-    for step in (lambda: project.change(RENAME), lambda: project.finish()):
-        with pytest.raises(ConfigError, match="prevents the update for the key 1"):
-            step()
-    assert "euros" in project.columns()
+    project.change(RENAME)
+    project.finish()
+    project.sql("UPDATE account SET balance = 0")
+    assert project.sql("SELECT * FROM account") == [(1, None, 7)]
 
 
 @postgresql
@@ -248,3 +250,21 @@ def test_a_value_that_cannot_be_converted_leaves_no_trigger(project):
     project.sql("UPDATE account SET fax = 'a'")
     project.upgrade()
     assert project.sql("SELECT k FROM account") == [("a",)]
+
+
+@postgresql
+def test_an_open_connection_writes_after_another_column_was_dropped(project):
+    project.begin()
+    project.add("fax", "replace_column('account', 'fax', 'phone')", expand="cents")
+    project.change("replace_column('account', 'euros', 'n', up='euros / 2', down='n * 2')")
+    with project.engine.connect() as connection:
+        for n in range(10):
+            connection.exec_driver_sql(f"INSERT INTO account (id, n) VALUES ({n + 2}, 1)")
+            connection.exec_driver_sql(f"UPDATE account SET euros = {2 * n} WHERE id = 2")
+            connection.commit()
+            if n == 7:
+                project.finish()
+                project.sql("ALTER TABLE account ADD extra int")
+            elif n == 8:
+                project.sql("ALTER TABLE account DROP phone")
+    assert project.columns() == {"euros", "n", "extra"}

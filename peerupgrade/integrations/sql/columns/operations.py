@@ -3,34 +3,18 @@
 from __future__ import annotations
 
 import re
-from contextvars import ContextVar
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from peerupgrade.integrations.sql.columns import work
-from peerupgrade.integrations.sql.columns.change import Column, ColumnChange, quoted
-from peerupgrade.integrations.sql.footprint import footprint_of
+from peerupgrade.integrations.sql.columns import reverting, work
+from peerupgrade.integrations.sql.columns.change import Column, ColumnChange
+from peerupgrade.integrations.sql.columns.expansion import RUNNING, Running
+from peerupgrade.integrations.sql.columns.statements import quoted
+from peerupgrade.integrations.sql.labels import footprint_of
 from peerupgrade.integrations.sql.ledger import Ledger
-
-if TYPE_CHECKING:
-    from alembic.runtime.migration import MigrationContext
-    from alembic.script import Script
-
-
-@dataclass(frozen=True, slots=True)
-class Expansion:
-    """The expansion that is running. `at_once` is True in a new database."""
-
-    context: MigrationContext
-    script: Script
-    at_once: bool
-    reverts: bool
-
-
-RUNNING: ContextVar[Expansion | None] = ContextVar("expansion", default=None)
+from peerupgrade.integrations.sql.table_locks import briefly
 
 
 def replace_column(  # noqa: PLR0913
@@ -47,8 +31,9 @@ def replace_column(  # noqa: PLR0913
     """Rename or convert a column. Call it in the `upgrade` of an expansion.
 
     The new column is filled before the new release serves, and triggers keep both columns in step.
-    The old column is dropped once the previous release can no longer return. NOT NULL, the default
-    and plain indexes are carried over.
+    The old column is dropped once the previous release can no longer return, unless a value would
+    be lost or something still needs the column. NOT NULL, the default and plain indexes
+    are carried over.
 
     Args:
         table: The table, which needs a primary key.
@@ -66,14 +51,26 @@ def replace_column(  # noqa: PLR0913
     change = ColumnChange(table, schema, old, new, up=up or quoted(old), down=down or quoted(new))
     expansion, connection = _running(change)
     if expansion.reverts:  # the author has written the reverse call, which is not needed
-        work.revert(connection, expansion.script.revision)
+        briefly(connection, lambda: reverting.begin(connection, expansion.script.revision))
+        reverting.finish(expansion.context, connection, expansion.script.revision)
         return
+    if old == new:
+        raise change.refusal(
+            "the new column has the same name, but both must exist side by side",
+            "give it another name; the attribute of a model can keep the old one",
+        )
     if bool(up) != bool(down):
         raise change.refusal("only one of `up` and `down` is given", "give both, or neither")
     if new.lower() in footprint_of(expansion.script).sql_words and not expansion.at_once:
         reason = f"a statement of the same revision uses {new}, which is filled only afterwards"
         raise change.refusal(reason, "move the statement to the next revision")
-    before = work.statements(connection, change).describe()
+    catalog = work.statements(connection, change).catalog
+    before = catalog.describe()
+    if catalog.rules(new) is not None:
+        raise change.refusal(
+            f"its table already has a column {new}",
+            "let replace_column add it, or choose another name",
+        )
     if not before.key:
         raise change.refusal("its table has no primary key", "add one first")
     new_type = before.type
@@ -102,7 +99,7 @@ def remove_column(
     expansion, connection = _running(change)
     if expansion.reverts:
         raise change.refusal("a downgrade postpones nothing", "use op.drop_column")
-    before = work.statements(connection, change).describe()
+    before = work.statements(connection, change).catalog.describe()
     if before.is_required and before.default is None and default is None:
         raise change.refusal(
             "it is NOT NULL, so the new release could not insert rows",
@@ -117,7 +114,7 @@ def remove_column(
     _begin(expansion, connection, replace(change, before=before))
 
 
-def _running(change: ColumnChange) -> tuple[Expansion, sa.Connection]:
+def _running(change: ColumnChange) -> tuple[Running, sa.Connection]:
     expansion = RUNNING.get()
     if expansion is None:
         raise change.refusal(
@@ -147,23 +144,9 @@ def _new_default(
     return before.default if given is None else given
 
 
-def _begin(expansion: Expansion, connection: sa.Connection, change: ColumnChange) -> None:
-    revision, sql = expansion.script.revision, work.statements(connection, change)
+def _begin(expansion: Running, connection: sa.Connection, change: ColumnChange) -> None:
     _check_others(Ledger.read(connection), change)
-    work.note(connection, revision, change)
-    if change.new:
-        work.try_on_sample(sql)
-        sql.expand()
-        # A mistake in the SQL must show now, and not in a request or in the contraction.
-        values = ((sql.new, change.up), (sql.old, change.down), (sql.new, change.default or "NULL"))
-        for column, value in values:
-            sql.run(f"EXPLAIN UPDATE {sql.table} SET {column} = ({value})").all()
-    elif change.default is not None:
-        sql.set_old_default(change.default)
-    if expansion.at_once:
-        if change.new:
-            work.fill(sql)
-        work.contract(connection, revision, change)
+    briefly(connection, lambda: expansion.begin(work.statements(connection, change)))
 
 
 def _check_others(known: Ledger, change: ColumnChange) -> None:

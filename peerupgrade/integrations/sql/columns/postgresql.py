@@ -4,230 +4,279 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Sequence
-from functools import partial
-from itertools import count
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import cached_property
+from typing import TypeVar
 
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError
 
-from peerupgrade.integrations.sql.columns.change import Column, Index, Statements, listed, quoted
+from peerupgrade.integrations.sql import table_locks
+from peerupgrade.integrations.sql.columns.change import ForeignKey, Index
+from peerupgrade.integrations.sql.columns.postgresql_catalog import PostgreSQLCatalog, uncollated
+from peerupgrade.integrations.sql.columns.postgresql_trigger import FILLS, SyncTrigger, differs
+from peerupgrade.integrations.sql.columns.statements import Statements, listed, quoted
+from peerupgrade.integrations.sql.sqlstates import CANCELLED, INSUFFICIENT_PRIVILEGE, sqlstate
+from peerupgrade.integrations.sql.transactions import set_settings, settings
 
 log = logging.getLogger("alembic.runtime.migration")
 
 _T = TypeVar("_T")
 
-# This is below PostgreSQL's `deadlock_timeout`, so a deadlock ends our work, and not a request.
-_LOCK_TIMEOUT = "300ms"
-_ATTEMPTS = 100
-_LOCK_NOT_AVAILABLE = "55P03"
 _NAME_BYTES_MAX = 63
-_COLUMN = """
-    SELECT attnum, attnotnull, format_type(atttypid, atttypmod) || CASE
-            WHEN attcollation = typcollation THEN ''
-            ELSE ' COLLATE ' || attcollation::regcollation::text END AS type,
-        (SELECT nspname::text FROM pg_namespace WHERE oid = relnamespace) AS schema,
-        pg_get_expr(adbin, adrelid) AS default_sql,
-        quote_literal(col_description(attrelid, attnum)) AS comment,
-        CASE WHEN attgenerated <> '' OR attidentity <> '' THEN 'it is a generated column'
-            WHEN attacl IS NOT NULL THEN 'it has privileges of its own'
-            WHEN relkind <> 'r' OR relhassubclass OR attinhcount > 0
-                THEN 'its table is partitioned, inherited or no ordinary table'
-            WHEN row_security_active(attrelid) THEN 'row security hides rows of its table'
-        END AS obstacle
-    FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid
-        JOIN pg_type ON pg_type.oid = atttypid
-        LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
-    WHERE attrelid = to_regclass(:table) AND attname = :column AND NOT attisdropped"""
-_PLAIN_INDEXES = """
-    SELECT relname, indisunique, pg_constraint.oid IS NOT NULL AS is_constraint,
-        coalesce(pg_constraint.oid, indexrelid) AS id, columns
-    FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
-        LEFT JOIN pg_constraint ON conindid = indexrelid AND contype = 'u',
-        LATERAL (
-            SELECT array_agg(attname::text ORDER BY place) AS columns,
-                'USING btree (' || string_agg(quote_ident(attname), ', ' ORDER BY place) || ')'
-                    AS tail
-            FROM unnest(indkey) WITH ORDINALITY AS key(number, place)
-                JOIN pg_attribute ON (attrelid, attnum) = (indrelid, number)
-        ) AS plain
-    WHERE indrelid = to_regclass(:table) AND :column = ANY(columns) AND indimmediate
-        AND NOT (indisprimary OR indisexclusion OR indisreplident)
-        AND right(pg_get_indexdef(indexrelid), length(tail)) = tail"""
-# `goes_along` is true for an object that PostgreSQL drops with the column.
-_DEPENDENTS = """
-    SELECT objid, pg_describe_object(classid, objid, objsubid) AS name,
-        bool_or(deptype = 'a') AS goes_along
-    FROM pg_depend JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-    WHERE refclassid = 'pg_class'::regclass AND refobjid = to_regclass(:table) AND attname = :column
-        AND objid NOT IN (
-            SELECT oid FROM pg_attrdef WHERE (adrelid, adnum) = (attrelid, attnum)
-            UNION SELECT oid FROM pg_constraint WHERE contype = 'n')
-    GROUP BY 1, 2 ORDER BY 2"""
-_TRIGGERS = """
-    SELECT tgname, prosrc || ' ' || pg_get_triggerdef(pg_trigger.oid)
-    FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
-    WHERE tgrelid = to_regclass(:table) AND NOT tgisinternal AND tgname !~ '^zz_peerupgrade_'"""
+_STATEMENT_TIMEOUT = "900ms"  # for a statement that the application may have to wait for
+# What an update of the column would set off. In `tgtype`, 16 stands for UPDATE.
+_ON_UPDATE = """
+    SELECT 'TRIGGER ' || quote_ident(tgname) AS name, tgenabled::text AS mode
+    FROM pg_trigger JOIN pg_attribute ON attrelid = tgrelid AND attname = :column
+    WHERE tgrelid = to_regclass(:table) AND NOT tgisinternal AND tgname !~ '^zz_peerupgrade_'
+        AND tgenabled <> 'D' AND tgtype & 16 > 0 AND (tgattr = '' OR attnum = ANY(tgattr))
+    UNION ALL SELECT 'RULE ' || quote_ident(rulename), ev_enabled::text FROM pg_rewrite
+    WHERE ev_class = to_regclass(:table) AND ev_type = '2' AND ev_enabled <> 'D'"""
+_ENABLE = {"O": "ENABLE", "A": "ENABLE ALWAYS", "R": "ENABLE REPLICA"}
+_CHECKED_BY_TRIGGER = """
+    SELECT 1 FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY(conkey)
+    WHERE conrelid = to_regclass(:table) AND attname = :column
+        AND (contype = 'f' OR condeferrable)"""
+_IS_PARTITIONED = "SELECT 1 FROM pg_partitioned_table WHERE partrelid = to_regclass(:table)"
+_ON_DELETE = re.compile(r"( ON DELETE [A-Z ]+?)?(?P<rest>( DEFERRABLE.*)?( NOT VALID)?)$")
 
 
 class PostgreSQL(Statements):
     """The statements for PostgreSQL 13 and newer."""
 
-    def _ask(self, query: str) -> Sequence[Any]:
-        names = {"table": self.table, "column": self.change.old}
-        return self.connection.execute(sa.text(query), names).all()
+    @cached_property
+    def catalog(self) -> PostgreSQLCatalog:
+        """The catalog of the table."""
+        return PostgreSQLCatalog(self.connection, self.change)
+
+    @cached_property
+    def _sync(self) -> SyncTrigger:
+        return SyncTrigger(self.connection, self.change)
 
     def _exists(self, name: str) -> bool:
         query = sa.text("SELECT to_regclass(:name) IS NOT NULL")
         return bool(self.connection.scalar(query, {"name": self.qualified(name)}))
 
     def _alter(self, *actions: str) -> None:
-        self.briefly(lambda: [self.run(f"ALTER TABLE {self.table} {one}") for one in actions])
+        def alter() -> None:
+            self.lock()
+            for action in actions:
+                self.run(f"ALTER TABLE {self.table} {action}")
 
-    def describe(self) -> Column:
-        """Return the old column, or raise `ConfigError` for something that would be lost."""
-        change, found, indexes = self.change, self._ask(_COLUMN), self._ask(_PLAIN_INDEXES)
-        if not found:
-            raise change.refusal(
-                "there is no such column", "check the names; a schema is given as schema="
-            )
-        column, carried = found[0], {index.id for index in indexes}
-        if column.obstacle and change.new:
-            raise change.refusal(column.obstacle)
-        users = [
-            dependent.name
-            for dependent in self._ask(_DEPENDENTS)
-            if dependent.objid not in carried and (change.new or not dependent.goes_along)
-        ]
-        word = re.compile(rf"\b{re.escape(change.old)}\b", re.IGNORECASE)
-        users += [f"trigger {name}" for name, code in self._ask(_TRIGGERS) if word.search(code)]
-        if users:
-            raise change.refusal(f"it is used by {' and '.join(users)}")
-        key = sa.inspect(self.connection).get_pk_constraint(change.table, column.schema)
-        plain = (
-            Index(index.relname, tuple(index.columns), index.indisunique, index.is_constraint)
-            for index in indexes
-        )
-        return Column(
-            column.type,
-            column.attnotnull,
-            column.default_sql,
-            tuple(plain),
-            tuple(key["constrained_columns"]),
-            column.schema,
-        )
+        self.briefly(alter)
+
+    @contextmanager
+    def _set(self, **values: str) -> Iterator[None]:
+        """Change settings within a transaction. After an error, its rollback restores them."""
+        usual = {} if self.commits else settings(self.connection, values)
+        set_settings(self.connection, values)
+        yield
+        set_settings(self.connection, usual)
+
+    def is_null(self, value: str) -> str:
+        """Return the condition that a value is missing. IS NULL would look at its fields."""
+        return f"(({value}) IS NOT DISTINCT FROM NULL)"
+
+    def as_stored(self, value: str, type_: str) -> str:
+        """Return an expression for a value as a column of some type would keep it."""
+        return f"CAST(({value}) AS {uncollated(type_)})"
+
+    def is_same(self, column: str, stored: str) -> str:
+        """Compare exactly, except for trailing zeros of numbers and the layout of JSON."""
+        is_equal = f"to_jsonb({column}) IS NOT DISTINCT FROM to_jsonb({stored})"
+        return f"CASE WHEN {differs(column, stored)} THEN {is_equal} ELSE true END"
 
     def briefly(self, work: Callable[[], _T]) -> _T:
         """Do some work as a whole, and give way to the application if it needs a lock."""
-        begin, commit, rollback = (
-            ("BEGIN ISOLATION LEVEL READ COMMITTED", "COMMIT", "ROLLBACK")
-            if self.commits
-            else ("SAVEPOINT peerupgrade", "RELEASE peerupgrade", "ROLLBACK TO peerupgrade")
-        )
-        for attempt in count(1):
-            self.run(begin)
-            try:
-                usual = self.run("SHOW lock_timeout").scalar()
-                self.run(f"SET LOCAL lock_timeout = '{_LOCK_TIMEOUT}'")
-                result = work()
-                self.run(f"SET LOCAL lock_timeout = '{usual}'")
-                break
-            except DBAPIError as error:
-                if error.connection_invalidated:
-                    raise
-                self.run(rollback)
-                code = getattr(error.orig, "sqlstate", None) or getattr(error.orig, "pgcode", None)
-                if code != _LOCK_NOT_AVAILABLE or attempt == _ATTEMPTS:
-                    raise
-            if attempt % 10 == 1:
-                log.info("Waiting for a long transaction that uses %s", self.change.table)
-            self.run("SELECT pg_sleep(0.7)")
-        self.run(commit)
-        return result
+        return table_locks.briefly(self.connection, work)
+
+    def lock(self) -> None:
+        """Lock the table, and those that lose a foreign key's triggers with the old column."""
+        for table in (self.table, *(key.parent for key in self.change.before.foreign_keys)):
+            table_locks.lock(self.connection, table)
+
+    def read(self, query: Callable[[], _T]) -> _T:
+        """Run a query with the settings of the trigger."""
+
+        def read() -> _T:
+            with self.catalog.rolled_back():
+                # A policy must cause an error, and not hide rows.
+                set_settings(self.connection, {**self._sync.settings, "row_security": "off"})
+                return query()
+
+        return self.briefly(read)
 
     def expand(self) -> None:
         """Add the new column and the trigger."""
-        change, table, old, new = self.change, self.table, self.old, self.new
+        change = self.change
         for index in change.new_indexes:
             if len(index.name.encode()) > _NAME_BYTES_MAX or self._exists(index.name):
                 reason = f"the name {index.name} for a copy of its index is taken or too long"
                 raise change.refusal(reason, "rename the index first")
-        self._alter(f"ADD COLUMN {new} {change.type}")
-        if comment := self._ask(_COLUMN)[0].comment:
-            self.run(f"COMMENT ON COLUMN {table}.{new} IS {comment}")
-        row = f"FROM (SELECT NEW.*) AS {quoted(change.table)}"
-        # Values are compared as text, because some types have no equality, and others a loose one.
-        self.run(f"""
-            CREATE FUNCTION {self.qualified(self.trigger)}() RETURNS trigger
-            LANGUAGE plpgsql SET search_path FROM CURRENT AS $peerupgrade$
-            #variable_conflict use_column
-            BEGIN
-                IF NEW.{new}::text IS DISTINCT FROM OLD.{new}::text THEN
-                    SELECT ({change.down}) INTO NEW.{old} {row};
-                ELSIF TG_OP = 'INSERT' OR NEW.{old}::text IS DISTINCT FROM OLD.{old}::text THEN
-                    SELECT ({change.up}) INTO NEW.{new} {row};
-                END IF;
-                RETURN NEW;
-            END $peerupgrade$""")
-        self.run(f"""
-            CREATE TRIGGER {self.trigger} BEFORE INSERT OR UPDATE ON {table} FOR EACH ROW
-            WHEN (current_setting('peerupgrade.fills', true) IS DISTINCT FROM '{self.trigger}')
-            EXECUTE FUNCTION {self.qualified(self.trigger)}()""")
+        # The trigger knows an insert of the old release by the missing value.
+        empty = "DEFAULT NULL" if self.catalog.has_default(change.type) else ""
+        self.lock()
+        try:
+            with self._set(statement_timeout=_STATEMENT_TIMEOUT):
+                self.run(f"ALTER TABLE {self.table} ADD COLUMN {self.new} {change.type} {empty}")
+        except DBAPIError as error:
+            if sqlstate(error) != CANCELLED:
+                raise
+            raise change.refusal(
+                f"adding a column of the type {change.type} locks the table for too long",
+                "if it is a domain with a check, which rewrites the table, give its base type",
+            ) from None
+        if comment := self.catalog.column(change.old).comment:
+            self.run(f"COMMENT ON COLUMN {self.table}.{self.new} IS {comment}")
+        self._sync.install(self._sync.body(is_filled=False))
 
-    def fill(self, update: Callable[[], int]) -> int:
-        """Run one batch without the trigger, because `down` need not restore the old value."""
+    def release(self) -> None:
+        """Set the default, and keep foreign keys from refusing or spreading a parent's deletion."""
+        change = self.change
+        if change.default is not None:
+            self._alter(f"ALTER {self.old} SET DEFAULT {change.default}")
+        has_value = change.before.is_required or change.before.default or change.default
+        for key in change.before.foreign_keys:
+            self._alter(f"DROP CONSTRAINT {quoted(key.name)}")
+            if not (has_value or key.is_composite or self.catalog.ask(_IS_PARTITIONED)):
+                self._add(key, _ON_DELETE.sub(r" ON DELETE SET NULL\g<rest>", key.definition, 1))
 
-        def without_trigger() -> int:
-            self.run(f"SET LOCAL peerupgrade.fills = '{self.trigger}'")
-            rows = update()
-            self.run("SET LOCAL peerupgrade.fills = ''")
+    def _add(self, key: ForeignKey, definition: str) -> None:
+        # Checking the rows would keep both tables locked, but partitioned ones insist on it.
+        unchecked = "" if self.catalog.ask(_IS_PARTITIONED) else "NOT VALID"
+        self._alter(f"ADD CONSTRAINT {quoted(key.name)} {definition} {unchecked}")
+
+    def fill(self, update: Callable[[], int], *, is_limited: bool) -> int:
+        """Run one batch without our trigger, because `down` need not restore the old value."""
+        limit = {"statement_timeout": _STATEMENT_TIMEOUT} if is_limited and self.commits else {}
+
+        def quietly() -> int:
+            with self._without_own_triggers(), self._set(**self._sync.settings, **limit):
+                self.run(f"SET LOCAL {FILLS} = '{self.trigger}'")
+                rows = update()
+                self.run(f"SET LOCAL {FILLS} = ''")
             return rows
 
-        return self.briefly(without_trigger)
+        try:
+            return self.briefly(quietly)
+        except DBAPIError as error:
+            if limit and sqlstate(error) == CANCELLED:
+                raise TimeoutError from error
+            raise
 
-    def as_stored(self, value: str, _type: str) -> str:
-        """Return an expression for a value as a column of some type would keep it."""
-        return f"CAST(({value}) AS {_type.partition(' COLLATE ')[0]})"
+    @contextmanager
+    def _without_own_triggers(self) -> Iterator[None]:
+        """Turn the table's triggers off for this transaction. No other one ever sees them so."""
+        found = self.catalog.ask(_ON_UPDATE, self.change.new)
+        if not found:
+            yield
+        elif all(mode == "O" for _, mode in found) and self._may_act_as_replica:
+            with self._set(session_replication_role="replica"):
+                yield
+        else:  # any owner may do this, but writers have to wait for each batch
+            table_locks.lock(self.connection, self.table, table_locks.WRITES)
+            for name, _ in found:
+                self.run(f"ALTER TABLE {self.table} DISABLE {name}")
+            if self.commits:  # a table with pending checks cannot be altered
+                self.run("SET CONSTRAINTS ALL IMMEDIATE")
+            yield
+            for name, mode in found:
+                self.run(f"ALTER TABLE {self.table} {_ENABLE[mode]} {name}")
 
-    def finish(self) -> None:
-        """Give the filled column its constraints and indexes."""
-        if self.change.before.is_required:
-            # With a valid check, SET NOT NULL need not scan the table while it is locked.
-            check = f"CONSTRAINT {self.trigger}"
-            drop = f"DROP CONSTRAINT IF EXISTS {self.trigger}"
-            self._alter(drop, f"ADD {check} CHECK ({self.new} IS NOT NULL) NOT VALID")
-            self.run(f"ALTER TABLE {self.table} VALIDATE {check}")
-            self._alter(f"ALTER {self.new} SET NOT NULL", drop)
-        how = "CONCURRENTLY" if self.commits else ""
-        for index in self.change.new_indexes:
+    @cached_property
+    def _may_act_as_replica(self) -> bool:
+        try:
+            with self.catalog.rolled_back():
+                self.run("SET LOCAL session_replication_role = replica")
+        except DBAPIError as error:
+            if sqlstate(error) != INSUFFICIENT_PRIVILEGE:
+                raise
+            return False
+        return not self.catalog.ask(_CHECKED_BY_TRIGGER, self.change.new)
+
+    def build(self, indexes: Iterable[Index]) -> None:
+        """Build indexes, also after an interrupted attempt, which may have left one invalid."""
+        for index in indexes:
             name, unique = quoted(index.name), "UNIQUE" if index.is_unique else ""
-            if self._exists(index.name):  # an interrupted attempt may have left it invalid
-                self._alter(f"DROP CONSTRAINT IF EXISTS {name}")
-                self.run(f"DROP INDEX {how} IF EXISTS {self.qualified(index.name)}")
+            self._drop_index(index)
             log.info("Building the index %s", index.name)
             self.run(
-                f"CREATE {unique} INDEX {how} {name} ON {self.table} ({listed(index.columns)})"
+                f"CREATE {unique} INDEX {self._how} {name} ON {self.table}"
+                f" ({listed(index.columns)})"
             )
             if index.is_constraint:
                 self._alter(f"ADD CONSTRAINT {name} UNIQUE USING INDEX {name}")
+
+    @property
+    def _how(self) -> str:
+        return "CONCURRENTLY" if self.commits and not self.catalog.ask(_IS_PARTITIONED) else ""
+
+    def _drop_index(self, index: Index) -> None:
+        if self._exists(index.name):
+            self._alter(f"DROP CONSTRAINT IF EXISTS {quoted(index.name)}")
+            self.run(f"DROP INDEX {self._how} IF EXISTS {self.qualified(index.name)}")
+
+    def finish(self) -> None:
+        """Give the filled column its constraints and indexes; none of them if that fails."""
+        check, drop = f"CONSTRAINT {self.trigger}", f"DROP CONSTRAINT IF EXISTS {self.trigger}"
+        try:
+            self.build(self.change.new_indexes)
+            if self.change.before.is_required:
+                # With a valid check, SET NOT NULL need not scan the table while it is locked.
+                self._alter(drop, f"ADD {check} CHECK ({self.new} IS DISTINCT FROM NULL) NOT VALID")
+                self.run(f"ALTER TABLE {self.table} VALIDATE {check}")
+                self._alter(f"ALTER {self.new} SET NOT NULL", drop)
+        except sa.exc.IntegrityError:
+            if self.commits:  # even an invalid index or check refuses writes
+                self._alter(drop)
+                for index in self.change.new_indexes:
+                    self._drop_index(index)
+            raise
+        self._replace_function(self._sync.body(is_filled=True))
         self.run(f"ANALYZE {self.table} ({self.new})")
 
-    def set_old_default(self, default: str | None) -> None:
-        """Change the default of the old column."""
-        self._alter(f"ALTER {self.old} {f'SET DEFAULT {default}' if default else 'DROP DEFAULT'}")
+    def seal(self, is_kept: str) -> bool:
+        """Refuse writes to the old column that violate a condition."""
+        self._replace_function(self._sync.body(is_filled=True, is_kept=is_kept))
+        return True
+
+    def _replace_function(self, body: str) -> None:
+        def replace() -> None:
+            # This also waits for the transactions that have written with the previous code.
+            table_locks.lock(self.connection, self.table, table_locks.WRITES)
+            with self._set(**self._sync.settings):
+                self._sync.install(body)
+
+        if not self._sync.has(body):
+            self.briefly(replace)
 
     def contract(self) -> None:
-        """Drop the trigger and the old column."""
-        self._drop(self.old)
-        # Until now, the trigger has known an insert of the old release by the missing value.
-        if self.change.new and self.change.default is not None:
-            self.run(f"ALTER TABLE {self.table} ALTER {self.new} SET DEFAULT {self.change.default}")
+        """Drop the trigger and the old column, and give the new one its default."""
+        change = self.change
+        with self._set(**self._sync.settings):
+            self._drop(self.old)
+            if change.new and change.default is not None:
+                self._alter(f"ALTER {self.new} SET DEFAULT {change.default}")
+            elif (rules := self.catalog.rules(change.new)) and not rules[1]:
+                self._alter(f"ALTER {self.new} DROP DEFAULT")  # that of its domain applies again
 
     def undo(self) -> None:
-        """Drop the trigger and the new column."""
-        self.briefly(partial(self._drop, self.new))
+        """Take back `expand` or `release`."""
+        if self.change.new:
+            self._drop(self.new)
+            return
+        if self.change.default is not None:
+            default = self.change.before.default
+            self._alter(
+                f"ALTER {self.old} {f'SET DEFAULT {default}' if default else 'DROP DEFAULT'}"
+            )
+        for key in self.change.before.foreign_keys:
+            self._alter(f"DROP CONSTRAINT IF EXISTS {quoted(key.name)}")
+            self._add(key, key.definition)
 
     def _drop(self, column: str) -> None:
-        self.run(f"DROP FUNCTION IF EXISTS {self.qualified(self.trigger)}() CASCADE")
+        self.lock()
+        self.run(f"DROP FUNCTION IF EXISTS {self._sync.function} CASCADE")
         self.run(f"ALTER TABLE {self.table} DROP COLUMN {column}")

@@ -1,23 +1,18 @@
-"""Reads from a revision's source what it removes, adds and alters.
+"""Reads from an Alembic revision's source what it removes, adds and alters.
 
 The revision is not run, not even without a database, because it may have other effects. The reader
 follows constants, loops over constants, `batch_alter_table`, the module's own functions and common
 SQL. It misses names that are computed in other ways, and then says that its result is incomplete.
+It serves both Alembic's plugin and `peerupgrade gates`, so it must not import Alembic.
 """
 
 from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
-
-from peerupgrade.reading import bounded
-
-if TYPE_CHECKING:
-    from alembic.script import Script
+from typing import Any, NamedTuple
 
 _UNKNOWN = "_unknown_"  # stands for a value that only running the revision would tell
 _NAME = r"(?:IF\s+(?:NOT\s+)?EXISTS\s+)?(?:ONLY\s+)?([\w.]+)"
@@ -31,6 +26,13 @@ _CREATE = re.compile(
 _ALTER = re.compile(rf"\bALTER\s+TABLE\s+{_NAME}([^;]*)", re.IGNORECASE)
 _ACTION = re.compile(
     rf"(?:^|,)\s*(ADD|DROP|ALTER|RENAME)\s+(?:(COLUMN|CONSTRAINT|TO)\s+)?{_NAME}(?:\s+TO\s+(\w+))?",
+    re.IGNORECASE,
+)
+_BREAKING = re.compile(
+    r"\bDROP\s+(TABLE|COLUMN|VIEW)\b|\bRENAME\b|\bSET\s+NOT\s+NULL\b"
+    r"|\bALTER\s+(COLUMN\s+)?\S+\s+(SET\s+DATA\s+)?TYPE\b"
+    r"|(\bALTER\s+TABLE\s+\S+|,)\s+DROP\s+(?!CONSTRAINT\b)\S"
+    r"|\bADD\s+(?!CONSTRAINT\b|CHECK\b)(?![^;]*\b(DEFAULT|GENERATED|\w*SERIAL)\b)[^;]*\bNOT\s+NULL\b",
     re.IGNORECASE,
 )
 _NAMED = re.compile(r"(create|drop)_(index|foreign_key|primary_key|\w*constraint)")
@@ -64,6 +66,7 @@ class Footprint:
         words: The words in the strings of the revision, in lower case.
         sql_words: Those in the statements that it executes itself.
         variables: The names of the variables that it reads.
+        breaking: The line and the name of each call after which the previous release would fail.
         is_complete: False if it changes something whose name is not known.
     """
 
@@ -73,6 +76,7 @@ class Footprint:
     words: set[str] = field(default_factory=set)
     sql_words: set[str] = field(default_factory=set)
     variables: set[str] = field(default_factory=set)
+    breaking: set[tuple[int, str]] = field(default_factory=set)
     has_trigger: bool = False
     commits: bool = False
     uses_helpers: bool = False
@@ -94,13 +98,9 @@ class Footprint:
         return min([*clashes, *filter(earlier.mentions, self.removed)], default=None)
 
 
-def footprint_of(script: Script) -> Footprint:
-    """Return what a revision's `upgrade` does, as far as its source tells."""
-    try:
-        tree = ast.parse(bounded.file_bytes(Path(script.path)))
-    except (OSError, SyntaxError, ValueError):  # only its bytecode is deployed
-        return Footprint(is_complete=False)
-    return _Reader(tree, vars(script.module)).footprint
+def read_footprint(tree: ast.Module, variables: dict[str, Any]) -> Footprint:
+    """Return what a revision's `upgrade` does. `variables` are its globals, if it was imported."""
+    return _Reader(tree, variables).footprint
 
 
 class _Batch(NamedTuple):
@@ -111,7 +111,18 @@ class _Batch(NamedTuple):
 class _Reader:
     def __init__(self, tree: ast.Module, variables: dict[str, Any]) -> None:
         self.footprint = found = Footprint()
-        self._values = dict(variables)
+        self._values: dict[str, Any] = {}
+        for statement in tree.body:
+            match statement:
+                case ast.Assign([target], value) | ast.AnnAssign(target, value=ast.expr() as value):
+                    self._bind(target, self._value(value))
+                case _:
+                    pass
+        self._values |= {
+            name: value
+            for name, value in variables.items()
+            if isinstance(value, str | list | tuple | dict | set | None)
+        }
         self._functions = {one.name: one for one in tree.body if isinstance(one, ast.FunctionDef)}
         self._is_ours = any(
             isinstance(node, ast.Import | ast.ImportFrom) and "peerupgrade" in ast.unparse(node)
@@ -119,10 +130,19 @@ class _Reader:
         )
         if upgrade := self._functions.pop("upgrade", None):
             self._visit(upgrade)
+        if "globals" in found.variables:  # Alembic's template `multidb` calls its functions so
+            self._read_breaking(name for name in self._functions if name.startswith("upgrade_"))
         for names in (found.removed, found.added, found.altered):
             unknown = {name for name in names if _UNKNOWN in str(name)}
             found.is_complete &= not unknown
             names.difference_update(unknown)
+
+    def _read_breaking(self, functions: Iterable[str]) -> None:
+        """Read only the breaking calls of functions that each concern another database."""
+        found, self.footprint = self.footprint, Footprint(breaking=self.footprint.breaking)
+        for name in list(functions):
+            self._enter(name)
+        self.footprint = found
 
     def _value(self, node: ast.AST) -> Any:
         match node:
@@ -153,9 +173,9 @@ class _Reader:
         match node:
             case ast.Expr(ast.Constant()):  # a docstring
                 return
-            case ast.For(target, items, body):
+            case ast.For(target, items, body, otherwise):
                 self._visit(items)
-                self._loop(target, self._value(items), body)
+                self._loop(target, self._value(items), [*body, *otherwise])
                 return
             case ast.Assign([target], value):
                 self._bind(target, self._value(value))
@@ -172,11 +192,17 @@ class _Reader:
                 self._call(node)
             case _:
                 pass
+        self._visit_children(node)
+
+    def _visit_children(self, node: ast.AST) -> None:
         for child in ast.iter_child_nodes(node):
+            is_passed_on = child is not getattr(node, "func", None)
+            if isinstance(child, ast.Name) and child.id in self._functions and is_passed_on:
+                self._enter(child.id)
             self._visit(child)
 
     def _loop(self, target: ast.AST, values: object, body: list[ast.stmt]) -> None:
-        for value in values if isinstance(values, list | tuple) else [_UNKNOWN]:
+        for value in values if isinstance(values, list | tuple) and values else [_UNKNOWN]:
             self._bind(target, value)
             for statement in body:
                 self._visit(statement)
@@ -189,13 +215,41 @@ class _Reader:
             values, given["schema"] = [owner.table, *values], owner.schema
         return dict(zip(names, values, strict=False)) | given
 
+    def _enter(self, name: str, call: ast.Call | None = None) -> None:
+        function = self._functions.pop(name)  # so that a recursion ends
+        outer, names = self._values, [one.arg for one in function.args.args]
+        given = {} if call is None else self._arguments(call, *names)
+        self._values = outer | dict.fromkeys(names, _UNKNOWN) | given
+        self._visit(function)
+        self._values, self._functions[name] = outer, function
+
+    def _breaks(self, call: ast.Call) -> bool:
+        match _called(call):
+            case "alter_column":
+                given = self._arguments(call)
+                return (
+                    bool({"new_column_name", "type_"} & given.keys())
+                    or given.get("nullable") is False
+                )
+            case "add_column":  # programs that do not know a required column cannot insert rows
+                columns = (
+                    self._arguments(one) for one in ast.walk(call) if isinstance(one, ast.Call)
+                )
+                return any(
+                    one.get("nullable") is False and "server_default" not in one for one in columns
+                )
+            case "execute" | "exec_driver_sql":
+                return any(_BREAKING.search(str(self._value(part))) for part in ast.walk(call))
+            case called:
+                return called in ("drop_column", "drop_table", "rename_table")
+
     def _call(self, call: ast.Call) -> None:
         found, called = self.footprint, _called(call)
-        if isinstance(call.func, ast.Name) and (function := self._functions.pop(called, None)):
-            outer, names = self._values, [one.arg for one in function.args.args]
-            self._values = outer | dict.fromkeys(names, _UNKNOWN) | self._arguments(call, *names)
-            self._visit(function)
-            self._values, self._functions[called] = outer, function
+        is_own = isinstance(call.func, ast.Name) and called in self._functions
+        if not is_own and self._breaks(call):
+            found.breaking.add((call.lineno, called))
+        if is_own:
+            self._enter(called, call)
         elif called in ("execute", "exec_driver_sql"):
             self._sql(str(self._arguments(call, "sqltext").get("sqltext", _UNKNOWN)))
         elif named := _NAMED.fullmatch(called):
@@ -225,7 +279,11 @@ class _Reader:
                 found.removed.add(column)
             case "alter_column" if given.get("new_column_name"):
                 self._rename(column, Name.of(first, given["new_column_name"], schema))
-            case "alter_column":
+            case "alter_column" if "comment" not in given or given.keys() & {
+                "type_",
+                "nullable",
+                "server_default",
+            }:
                 found.altered.add(column)
             case _:
                 pass

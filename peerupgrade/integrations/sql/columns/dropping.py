@@ -1,0 +1,75 @@
+"""Drops an old column, but only after looking at all its values and at the catalog.
+
+The rows are compared without a lock, which may take minutes. So that a write cannot spoil a row
+that has been compared, the column is sealed first: its trigger refuses a value that would be lost.
+That harms no release, because the one that writes the old column is gone by then. The catalog is
+inspected once more under the lock of the drop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.columns import comparison, work
+from peerupgrade.integrations.sql.columns.batches import Pause
+from peerupgrade.integrations.sql.columns.statements import Statements
+from peerupgrade.integrations.sql.columns.waivers import Waivers
+from peerupgrade.integrations.sql.ledger import Note
+
+_DEPENDENTS_SHOWN = 3
+
+
+class StillNeededError(Exception):
+    """The old column must stay. The message says why, and what to do."""
+
+
+def check_dependents(sql: Statements, waivers: Waivers) -> None:
+    """Raise `StillNeededError` if something in the catalog needs the old column."""
+    found = [one for one in sql.catalog.dependents() if one.name not in waivers.ignored_dependents]
+    if found:
+        users = " and ".join(map(str, found[:_DEPENDENTS_SHOWN]))
+        raise StillNeededError(
+            f"{sql.change.old_name} is still used by {users}. Change or drop that;"
+            f' or, if it does not matter, write ignored_dependents = ["{found[0].name}"] at the'
+            f" top of the revision"
+        )
+
+
+def seal(sql: Statements, waivers: Waivers) -> bool:
+    """Keep further values from being lost. Return False if the database cannot do that."""
+    return sql.seal(comparison.is_kept(sql, is_lossy=waivers.is_lossy(sql.change)))
+
+
+def check_values(sql: Statements, waivers: Waivers, pause: Pause) -> None:
+    """Raise `StillNeededError` if the old column has a value that the new one lacks."""
+    is_lossy = waivers.is_lossy(sql.change)
+    if lost := comparison.losses(sql, pause, is_lossy=is_lossy):
+        raise StillNeededError(f"{lost}. {comparison.remedy(sql, is_lossy=is_lossy)}")
+
+
+def drop_checked(sql: Statements, revision: str, waivers: Waivers) -> None:
+    """Drop a column whose values were compared. After `StillNeededError`, the caller rolls back."""
+    sql.lock()
+    check_dependents(sql, waivers)
+    if sql.change.new and not seal(sql, waivers):
+        check_values(sql, waivers, lambda _: None)
+    before = sql.catalog.try_writes(sql.change.old)
+    drop(sql, revision)
+    if failure := broken_write(before, sql.catalog.try_writes(sql.change.old)):
+        raise StillNeededError(
+            f"without {sql.change.old_name}, {failure}. Change the trigger that causes this"
+        )
+
+
+def drop(sql: Statements, revision: str) -> None:
+    """Drop the old column of a change, and record that."""
+    ledger.erase(sql.connection, revision, Note.COLUMN, name=str(sql.change.old_name))
+    work.note(sql.connection, revision, sql.change, Note.DROPPED)
+    sql.contract()
+
+
+def broken_write(before: Mapping[str, str], after: Mapping[str, str]) -> str:
+    """Describe a write that has worked, but now fails; see `Catalog.try_writes`."""
+    broken = (kind for kind, error in after.items() if error and before.get(kind) == "")
+    return next((f"{kind} would fail on its table ({after[kind]})" for kind in broken), "")

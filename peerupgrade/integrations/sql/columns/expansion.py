@@ -1,0 +1,140 @@
+"""Begins the changes of a revision, and checks before its commit that both releases can work."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+import sqlalchemy as sa
+
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql.columns import batches, comparison, dropping, filling, work
+from peerupgrade.integrations.sql.columns.change import ColumnChange
+from peerupgrade.integrations.sql.columns.statements import Statements, quoted
+from peerupgrade.integrations.sql.columns.waivers import Waivers
+from peerupgrade.integrations.sql.labels import footprint_of
+from peerupgrade.integrations.sql.ledger import Ledger
+
+if TYPE_CHECKING:
+    from alembic.runtime.migration import MigrationContext
+    from alembic.script import Script
+
+log = logging.getLogger("alembic.runtime.migration")
+
+
+@dataclass(frozen=True, slots=True)
+class Running:
+    """The revision that is running.
+
+    Attributes:
+        at_once: Whether the database is new. No release uses it then, so nothing waits, and a
+            history that has once run is not refused for the sake of two releases.
+        reverts: Whether its `downgrade` runs.
+    """
+
+    context: MigrationContext
+    script: Script
+    at_once: bool
+    reverts: bool
+    _rules: list[tuple[Statements, object]] = field(default_factory=list)
+    _begun: list[tuple[Statements, Mapping[str, str]]] = field(default_factory=list)
+
+    def watch(self, connection: sa.Connection) -> None:
+        """Remember the columns that earlier revisions are still replacing."""
+        known = Ledger.read(connection)
+        for revision, change in work.in_progress(known):
+            if change.new and known.is_due(revision):
+                sql = work.statements(connection, change)
+                self._rules.append((sql, _rules(sql)))
+
+    def begin(self, sql: Statements) -> None:
+        """Expand the table of a change."""
+        change, waivers = sql.change, Waivers.of(self.script)
+        is_shared = bool(change.new) and not self.at_once
+        if is_shared:
+            if change.new_name in footprint_of(self.script).altered:
+                raise _altered(change)
+            sql.catalog.check_shared_use(waivers.ignored_dependents)
+        work.note(sql.connection, self.script.revision, change)
+        if change.new:
+            _convert_sample(sql)
+            sql.lock()
+        writes = sql.catalog.try_writes(change.new) if is_shared else {}
+        if change.new:
+            sql.expand()
+            _check_expressions(sql)
+        else:
+            sql.release()
+        if is_shared:
+            self._rules.append((sql, _rules(sql)))
+        if self.at_once:
+            self._complete(sql, waivers)
+        else:
+            self._begun.append((sql, writes))
+
+    def _complete(self, sql: Statements, waivers: Waivers) -> None:
+        if sql.change.new:
+            filling.fill(sql)
+            if lost := comparison.losses(
+                sql, lambda _: None, is_lossy=waivers.is_lossy(sql.change)
+            ):
+                log.warning("%s. The column is dropped anyway, because the database is new.", lost)
+        dropping.drop(sql, self.script.revision)
+
+    def check(self) -> None:
+        """Refuse the revision, at its end, if a release could not write or would be misread."""
+        for sql, rules in self._rules:
+            if _rules(sql) != rules:
+                raise _altered(sql.change)
+        for sql, writes in self._begun:
+            if writes and (
+                failure := dropping.broken_write(writes, sql.catalog.try_writes(sql.change.new))
+            ):
+                raise sql.change.refusal(
+                    f"with the new column, {failure}",
+                    "change the trigger or the constraint that causes this",
+                )
+            try:
+                dropping.check_dependents(sql, Waivers.of(self.script))
+            except dropping.StillNeededError as error:
+                log.warning("The drop will wait, because %s.", error)
+
+
+RUNNING: ContextVar[Running | None] = ContextVar("expansion", default=None)
+
+
+def _rules(sql: Statements) -> object:
+    return sql.catalog.rules(sql.change.old), sql.catalog.rules(sql.change.new)
+
+
+def _altered(change: ColumnChange) -> ConfigError:
+    return change.refusal(
+        f"the revision also alters {change.new} or {change.old}, whose triggers rely on their"
+        f" types, defaults and NOT NULL",
+        f"alter {change.old} before replace_column, which carries that over, or alter {change.new}"
+        f" after the cluster has dropped {change.old}",
+    )
+
+
+def _convert_sample(sql: Statements) -> None:
+    """Let a conversion that fails for common values do so before anything is committed."""
+    change = sql.change
+    up, down = sql.as_stored(change.up, change.type), sql.as_stored(change.down, change.before.type)
+    for direction in ("ASC", "DESC") if change.converts else ():
+        order = ", ".join(f"{quoted(name)} {direction}" for name in change.before.key)
+        rows = f"SELECT * FROM {sql.table} ORDER BY {order} LIMIT {batches.ROWS}"
+        rows = f"SELECT *, {up} AS {sql.new} FROM ({rows}) AS {quoted(change.table)}"
+        sql.run(
+            f"SELECT count({sql.new}), count({down}) FROM ({rows}) AS {quoted(change.table)}"
+        ).all()
+
+
+def _check_expressions(sql: Statements) -> None:
+    """Let a mistake in the SQL show now, and not in a request or in the contraction."""
+    change = sql.change
+    for column, value in ((sql.new, change.up), (sql.old, change.down), (sql.new, change.default)):
+        if value:
+            sql.run(f"EXPLAIN UPDATE {sql.table} SET {column} = ({value})").all()

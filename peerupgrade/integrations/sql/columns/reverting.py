@@ -1,0 +1,120 @@
+"""Takes the changes of a revision back in a downgrade, however far they have got.
+
+A column that was already dropped returns by the opposite change, which is filled in batches like
+any other. That needs commits, so a note lets an interrupted downgrade continue.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import sqlalchemy as sa
+from msgspec.structs import replace
+from sqlalchemy.exc import IntegrityError, ProgrammingError
+
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.columns import comparison, filling, work
+from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
+from peerupgrade.integrations.sql.columns.statements import Statements, quoted
+from peerupgrade.integrations.sql.ledger import Ledger, Note
+from peerupgrade.integrations.sql.table_locks import briefly
+from peerupgrade.integrations.sql.transactions import committed, may_commit
+
+if TYPE_CHECKING:
+    from alembic.runtime.migration import MigrationContext
+
+log = logging.getLogger("alembic.runtime.migration")
+
+
+def report_losses(context: MigrationContext, connection: sa.Connection, revision: str) -> None:
+    """Warn of values of the new release that the old columns cannot express."""
+    changes = [
+        one
+        for one in changes_of(Ledger.read(connection), revision)
+        if one.converts and one.is_filled
+    ]
+    if changes and may_commit(context):
+        with committed(context):
+            for change in changes:
+                _report_losses(work.statements(connection, _opposite(change), commits=True))
+
+
+def _report_losses(back: Statements) -> None:
+    if back.change.converts and (lost := comparison.losses(back, time.sleep, is_lossy=False)):
+        log.warning("The downgrade keeps only what `down` computes: %s.", lost)
+
+
+def begin(connection: sa.Connection, revision: str) -> None:
+    """Drop the new columns that are not needed any longer, and add the old ones that are gone."""
+    known = Ledger.read(connection)
+    ledger.erase(connection, revision, Note.COLUMN, Note.DROPPED)
+    for change in changes_of(known, revision):
+        work.statements(connection, change).undo()
+    for change in changes_of(known, revision, Note.DROPPED):
+        if change.new:
+            back = _opposite(change)
+            back = replace(back, before=work.statements(connection, back).catalog.describe())
+            work.statements(connection, back).expand()
+        else:
+            _add_again(work.statements(connection, back := change))
+        work.note(connection, revision, back, Note.RETURNING)
+
+
+def finish(context: MigrationContext, connection: sa.Connection, revision: str) -> None:
+    """Fill the columns that `begin` has added, and drop their replacements."""
+    changes = changes_of(Ledger.read(connection), revision, Note.RETURNING)
+    if not changes:
+        return
+    with committed(context) as commits:
+        for change in changes:
+            sql = work.statements(connection, change, commits=commits)
+            if change.new:
+                filling.fill(sql)
+                _report_losses(sql)
+            else:
+                sql.build(change.before.indexes)
+    ledger.erase(connection, revision, Note.RETURNING)
+    briefly(connection, lambda: _contract(connection, changes))
+
+
+def _contract(connection: sa.Connection, changes: list[ColumnChange]) -> None:
+    for change in changes:
+        if change.new:
+            work.statements(connection, change).contract()
+
+
+def validate_foreign_keys(context: MigrationContext, sql: Statements) -> None:
+    """Check the existing rows against foreign keys that have returned, once the table is free."""
+    for key in sql.change.before.foreign_keys:
+        statement = f"ALTER TABLE {sql.table} VALIDATE CONSTRAINT {quoted(key.name)}"
+        with committed(context) as commits, suppress(IntegrityError):
+            if commits:
+                with suppress(ProgrammingError):  # the same downgrade may have dropped it since
+                    sql.run(statement)
+                continue
+        log.warning(
+            "The foreign key %s is back, but existing rows may violate it. Correct them, and run:"
+            " %s",
+            key.name,
+            statement,
+        )
+
+
+def _opposite(change: ColumnChange) -> ColumnChange:
+    before = replace(change.before, type=change.type, default=change.default)
+    back = replace(change, old=change.new, new=change.old, up=change.down, down=change.up)
+    return replace(
+        back, type=change.before.type, default=change.before.default, before=before, is_filled=False
+    )
+
+
+def _add_again(sql: Statements) -> None:
+    """Add a removed column, without its values, as any downgrade does."""
+    before = sql.change.before
+    default = sql.change.default or before.default
+    clauses = " NOT NULL" * before.is_required + (f" DEFAULT ({default})" if default else "")
+    sql.lock()
+    sql.run(f"ALTER TABLE {sql.table} ADD COLUMN {sql.old} {before.type}{clauses}")

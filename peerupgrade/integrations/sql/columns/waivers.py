@@ -1,0 +1,43 @@
+"""The variables by which a revision lets a column be dropped in spite of a finding.
+
+They are not arguments of `replace_column`, because an author usually adds them after the revision
+has run. So they are read from its module each time, like `contract_after`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from peerupgrade.integrations.sql.columns.change import ColumnChange
+from peerupgrade.reading.footprint import Name
+
+if TYPE_CHECKING:
+    from alembic.script import Script
+
+
+@dataclass(frozen=True, slots=True)
+class Waivers:
+    """What the author of a revision has accepted.
+
+    Attributes:
+        lossy: The old columns, such as "sale.status", whose conversion may lose information.
+        ignored_dependents: The names of functions, triggers and indexes that hold back no drop.
+    """
+
+    lossy: frozenset[str]
+    ignored_dependents: frozenset[str]
+
+    @classmethod
+    def of(cls, script: Script) -> Waivers:
+        """Read the variables of a revision. A value of another type has another purpose."""
+
+        def names(variable: str) -> frozenset[str]:
+            value = getattr(script.module, variable, ())
+            return frozenset(map(str, value if isinstance(value, list | tuple | set) else [value]))
+
+        return cls(names("lossy"), names("ignored_dependents"))
+
+    def is_lossy(self, change: ColumnChange) -> bool:
+        """Return True if a conversion may lose information."""
+        return str(change.old_name) in {str(Name.of(name)) for name in self.lossy}

@@ -1,0 +1,112 @@
+"""Runs the contraction of `replace_column` and `remove_column`. Everything here blocks its thread.
+
+Every member tries a waiting contraction every few seconds, but comparing a table is expensive. So a
+member notes in the database that it is looking, and then what it has found. Until that note
+expires, all members repeat its finding. A note only delays: whoever drops has looked itself.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import sqlalchemy as sa
+from msgspec.structs import replace
+
+from peerupgrade.core.data.contractions import Wait
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.columns import dropping, work
+from peerupgrade.integrations.sql.columns.batches import Pause
+from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
+from peerupgrade.integrations.sql.columns.statements import Statements
+from peerupgrade.integrations.sql.columns.waivers import Waivers
+from peerupgrade.integrations.sql.contractions import fenced, note_contracted
+from peerupgrade.integrations.sql.fence import Fence
+from peerupgrade.integrations.sql.history import Revision
+from peerupgrade.integrations.sql.ledger import Ledger, Note
+
+_LOOKING_MS = 60_000  # after this, the member may be dead
+_REST_FACTOR, _REST_MAX_MS = 20, 600_000  # a finding lasts so much longer than the look has taken
+
+
+class OldColumns:
+    """One attempt to drop the old columns of a revision. A standalone node has no `now_ms`."""
+
+    def __init__(
+        self, engine: sa.Engine, revision: Revision, fence: Fence, now_ms: int | None
+    ) -> None:
+        self._engine, self._revision, self._fence, self._now_ms = engine, revision, fence, now_ms
+        self._waivers, self._began_s = Waivers.of(revision.script), time.monotonic()
+        self._changes: list[ColumnChange] = []
+
+    def inspect(self, pause: Pause) -> Wait | None:
+        """Look at the catalog and at all rows, and return why the columns must stay."""
+        with self._engine.begin() as connection:
+            self._fence.enter(connection)
+            self._changes = self._due(connection)
+            if self._changes and self._now_ms is not None:
+                noted = Ledger.read(connection).get(Note.FINDING, self._revision.id)
+                last = (
+                    msgspec.json.decode(noted, type=Wait)
+                    if noted
+                    else Wait("its columns are being compared")
+                )
+                if last.until_ms > self._now_ms:
+                    return replace(last, until_ms=0)
+                self._note(connection, last, _LOOKING_MS)
+        return self._finding(partial(self._inspect, pause))
+
+    def _inspect(self, pause: Pause) -> None:
+        for change in self._changes:
+            self._transaction(change, partial(dropping.check_dependents, waivers=self._waivers))
+        for change in self._changes:
+            if change.new:
+                self._transaction(change, partial(dropping.seal, waivers=self._waivers))
+                with self._engine.connect() as connection:
+                    connection.execution_options(isolation_level="AUTOCOMMIT")
+                    sql = work.statements(connection, change, commits=True)
+                    dropping.check_values(sql, self._waivers, pause)
+
+    def drop(self) -> Wait | None:
+        """Drop the inspected columns, each in its own transaction, so that one table is locked."""
+        return self._finding(self._drop_all)
+
+    def _drop_all(self) -> None:
+        for change in self._changes:
+            self._transaction(change, self._drop)
+
+    def _drop(self, sql: Statements) -> None:
+        dropping.drop_checked(sql, self._revision.id, self._waivers)
+        if not self._due(sql.connection):
+            note_contracted(sql.connection, self._revision)
+
+    def _due(self, connection: sa.Connection) -> list[ColumnChange]:
+        known = Ledger.read(connection)
+        return changes_of(known, self._revision.id) if known.is_due(self._revision.id) else []
+
+    def _transaction(self, change: ColumnChange, step: Callable[[Statements], object]) -> None:
+        with self._engine.begin() as connection:
+            sql = work.statements(connection, change)
+            fenced(connection, self._fence, lambda: change in self._due(connection) and step(sql))
+
+    def _finding(self, look: Callable[[], None]) -> Wait | None:
+        found = None
+        try:
+            look()
+        except dropping.StillNeededError as error:
+            found = Wait(str(error), needs_operator=True)
+        finally:
+            took_ms = round((time.monotonic() - self._began_s) * 1000)
+            with suppress(sa.exc.SQLAlchemyError), self._engine.begin() as connection:
+                self._note(connection, found, took_ms + min(took_ms * _REST_FACTOR, _REST_MAX_MS))
+        return found
+
+    def _note(self, connection: sa.Connection, found: Wait | None, lasts_ms: int) -> None:
+        if found is None or self._now_ms is None:
+            ledger.erase(connection, self._revision.id, Note.FINDING)
+        else:
+            value = msgspec.json.encode(replace(found, until_ms=self._now_ms + lasts_ms))
+            ledger.write(connection, Note.FINDING, self._revision.id, value.decode())

@@ -1,0 +1,185 @@
+"""Takes locks on PostgreSQL's tables without making the application wait for long.
+
+Theory of operation: the application waits for a lock that we hold, and also queues behind one that
+we have only requested. So all lock waits of an attempt share one short limit. When it is over, the
+attempt is rolled back as a whole, which frees every lock, and repeated after a pause. The limit is
+below PostgreSQL's `deadlock_timeout`, so a deadlock ends our attempt, and not a request.
+
+Merely repeating would fail forever in two situations:
+
+- Autovacuum gives way only to a statement that has waited for `deadlock_timeout`. So a repetition
+  first waits that long for SHARE UPDATE EXCLUSIVE, which holds up no reader and no writer.
+- Requests that use two tables in the opposite order hold the second one while they wait for the
+  first. So a repetition locks all tables at its start, beginning with the one that it has missed.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
+
+import sqlalchemy as sa
+from sqlalchemy.exc import DBAPIError, SQLAlchemyError
+
+from peerupgrade.integrations.sql.sqlstates import LOCKED, sqlstate
+from peerupgrade.integrations.sql.transactions import is_autocommit, set_settings
+
+log = logging.getLogger("alembic.runtime.migration")
+
+_T = TypeVar("_T")
+
+EVERYTHING, WRITES, _VACUUM = "ACCESS EXCLUSIVE", "SHARE ROW EXCLUSIVE", "SHARE UPDATE EXCLUSIVE"
+_LIMITS_S = (0.3, 0.3, 0.8)  # in turns; the last one outlasts slow requests
+_LIMIT_MIN_S, _PAUSE_S, _HOLD_S = 0.02, 0.7, 1.0
+_TABLE = re.compile(r'\s*(?:LOCK|ALTER) TABLE (?!IF |ONLY )((?:"[^"]+"|[\w.])+)', re.IGNORECASE)
+_MAY_LOCK = "SELECT has_table_privilege(to_regclass(:table), 'UPDATE')"
+_DEADLOCK_MS = "SELECT setting::int FROM pg_settings WHERE name = 'deadlock_timeout'"
+_HOLDS_TABLE = """
+    SELECT count(*) FROM pg_locks JOIN pg_class ON pg_class.oid = relation
+    WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND relname !~ '^peerupgrade_'
+        AND mode ~ '^(Share|ShareRowExclusive|Exclusive|AccessExclusive)Lock'"""
+_WAITERS = """
+    SELECT count(*) FROM pg_locks WHERE NOT granted AND locktype <> 'advisory'
+        AND pg_backend_pid() = ANY(pg_blocking_pids(pid))"""
+
+
+@dataclass(slots=True)
+class _Attempt:
+    connection: sa.Connection
+    transaction: object
+    limit_s: float
+    tables: dict[str, str]  # the mode for each table, in the order in which to lock them
+    began_s: float | None = None  # since when the application may have been waiting
+    held: set[tuple[str, str]] = field(default_factory=set)
+
+    def run(self, sql: str) -> Any:
+        return self.connection.execute(sa.text(sql.replace(":", "\\:")))
+
+    def limit(self) -> None:
+        self.began_s = self.began_s or time.monotonic()
+        left_s = max(self.began_s + self.limit_s - time.monotonic(), _LIMIT_MIN_S)
+        self.run(f"SET LOCAL lock_timeout = {round(left_s * 1000)}")
+
+    def lock(self, table: str, mode: str) -> None:
+        # The attempt may have yet to create the table, and a parent table may have another owner.
+        if self.connection.scalar(sa.text(_MAY_LOCK), {"table": table}):
+            self.run(f"LOCK TABLE {table} IN {mode} MODE")
+            self.held.add((table, mode))
+
+    def lock_known_tables(self, *, is_quick: bool) -> None:
+        for table in self.tables:
+            self.run(f"SET LOCAL lock_timeout = {self.run(_DEADLOCK_MS).scalar() + 1000}")
+            self.lock(table, _VACUUM)
+        # If slow statements precede the change, the tables must stay free during those.
+        for table, mode in self.tables.items() if is_quick and len(self.tables) > 1 else ():
+            self.limit()
+            self.lock(table, mode)
+
+    def give_up(self, rollback: str) -> bool:
+        """Roll back. Return False if a part was committed, or the caller itself holds a table."""
+        with suppress(SQLAlchemyError):
+            if _running(self.connection) is self:
+                self.run(rollback)
+                return not self.run(_HOLDS_TABLE).scalar()
+        return False
+
+
+_ATTEMPTS: WeakKeyDictionary[sa.Connection, _Attempt] = WeakKeyDictionary()
+
+
+def _running(connection: sa.Connection) -> _Attempt | None:
+    """Return the attempt in progress. One that has committed a part can no longer be repeated."""
+    attempt = _ATTEMPTS.get(connection)
+    return attempt if attempt and attempt.transaction is connection.get_transaction() else None
+
+
+def briefly(connection: sa.Connection, work: Callable[[], _T]) -> _T:
+    """Do some work with short lock waits. Within other such work, all of that is repeated."""
+    if connection.dialect.name != "postgresql":
+        return work()
+    if attempt := _running(connection):
+        attempt.limit()
+        return work()
+    return repeating(connection, lambda: briefly(connection, work))
+
+
+def repeating(
+    connection: sa.Connection,
+    work: Callable[[], _T],
+    enter: Callable[[], object] = lambda: None,
+    attempts: int = 100,
+) -> _T:
+    """Do some work as a whole, and start over if a part that runs `briefly` misses a lock.
+
+    In autocommit mode, the work gets a transaction of its own. `enter` begins each attempt.
+    """
+    if connection.dialect.name != "postgresql":
+        enter()
+        return work()
+    commits, tables, is_quick = is_autocommit(connection), dict[str, str](), True
+    usual = connection.exec_driver_sql("SHOW lock_timeout").scalar_one()
+    for number in count():
+        limit_s, working_s = _LIMITS_S[number % len(_LIMITS_S)], None
+        attempt = _Attempt(connection, connection.get_transaction(), limit_s, tables)
+        # The savepoint is never released, because a revision may commit behind our back.
+        attempt.run("BEGIN ISOLATION LEVEL READ COMMITTED" if commits else "SAVEPOINT attempt")
+        _ATTEMPTS[connection] = attempt
+        try:
+            enter()
+            attempt.lock_known_tables(is_quick=is_quick)
+            working_s = time.monotonic()
+            result = work()
+            break
+        except BaseException as error:
+            may_repeat = attempt.give_up("ROLLBACK" if commits else "ROLLBACK TO attempt")
+            is_ours = attempt.began_s is not None or bool(tables)
+            if not (isinstance(error, DBAPIError) and sqlstate(error) in LOCKED and is_ours):
+                raise
+            if missed := _TABLE.match(error.statement or ""):
+                tables = {missed[1]: EVERYTHING} | tables
+            what = " and ".join(tables) or "the table"
+            if not may_repeat or number + 1 == attempts:
+                split = ", or give each table its own revision" * (len(tables) > 1)
+                error.add_note(f"Other transactions keep using {what}. End long ones{split}.")
+                raise
+            is_quick = time.monotonic() < working_s + limit_s + _HOLD_S if working_s else is_quick
+        finally:
+            _ATTEMPTS.pop(connection, None)
+        if number % 10 == 0:
+            log.info("Waiting for other transactions that use %s", what)
+        attempt.run(f"SELECT pg_sleep({_PAUSE_S})")  # unlike time.sleep, it blocks no event loop
+    if commits:
+        attempt.run("COMMIT")
+    elif attempt.began_s is not None:
+        set_settings(connection, {"lock_timeout": usual})
+    return result
+
+
+def lock(connection: sa.Connection, table: str, mode: str = EVERYTHING) -> None:
+    """Lock a table, whose name is quoted, in work that runs `briefly`."""
+    attempt = _ATTEMPTS[connection]
+    if (table, mode) in attempt.held:
+        return
+    if not attempt.run(_HOLDS_TABLE).scalar():
+        attempt.began_s = None  # the work so far has kept nobody waiting
+    if attempt.tables.get(table) != EVERYTHING:
+        attempt.tables[table] = mode
+    for step in (_VACUUM, mode):
+        attempt.limit()
+        attempt.lock(table, step)
+    attempt.limit()
+
+
+def is_in_the_way(connection: sa.Connection) -> bool:
+    """Return True if the running attempt has had its time, and another connection waits for it."""
+    attempt = _running(connection)
+    if attempt is None or attempt.began_s is None:
+        return False
+    return time.monotonic() > attempt.began_s + _HOLD_S and bool(attempt.run(_WAITERS).scalar())

@@ -1,0 +1,189 @@
+"""An old column is dropped only after a look at its values and at the catalog."""
+
+from contextlib import nullcontext
+
+import pytest
+from sqlalchemy.exc import IntegrityError
+
+from peerupgrade.integrations.sql.columns import batches, dropping
+from tests.support.deploys import python
+from tests.support.releases import RELEASES, unpack
+
+both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
+postgresql = pytest.mark.parametrize("dialect", ["postgresql"])
+
+RENAME = "replace_column('account', 'euros', 'balance')"
+WEEKS = "replace_column('account', 'euros', 'weeks', up='euros / 7', down='weeks * 7')"
+REMOVE = "remove_column('account', 'euros')"
+TALLY = "CREATE OR REPLACE FUNCTION tally() RETURNS int LANGUAGE sql AS 'SELECT {} FROM account'"
+
+
+def is_dropped(project):
+    project.finish()
+    return "euros" not in project.columns()
+
+
+@both
+@pytest.mark.parametrize("way_on", ["weeks = 2", "euros = 14", "lossy"])
+def test_lost_values_are_counted_and_each_way_on_works(project, way_on, caplog, monkeypatch):
+    monkeypatch.setattr(batches, "ROWS", 1)
+    rows = ", ".join(f"({n}, {8 if n > 18 else 7})" for n in range(2, 24))
+    project.begin("integer", f"INSERT INTO account (id, euros) VALUES {rows}")
+    project.change(WEEKS)
+    assert not is_dropped(project)
+    assert caplog.text.count("5 values of account.euros would be lost (keys 19, 20, 21, ...)") == 2
+    if way_on == "lossy":
+        project.append('lossy = ["account.euros"]')
+    else:
+        project.sql(f"UPDATE account SET {way_on} WHERE id > 18")
+    assert is_dropped(project)
+
+
+@both
+def test_down_cannot_vouch_for_a_value_by_copying_it(project):
+    project.begin()
+    project.change(
+        "replace_column('account', 'euros', 'n', up='nullif(euros, 7)', down='coalesce(n, euros)')"
+    )
+    assert not is_dropped(project)
+
+
+@postgresql
+def test_a_declared_loss_does_not_cover_a_write_that_bypassed_the_trigger(project):
+    project.begin()
+    project.change(WEEKS, top='lossy = ["account.euros"]')
+    project.sql("ALTER TABLE account DISABLE TRIGGER USER; UPDATE account SET euros = 70")
+    assert not is_dropped(project)
+
+
+@postgresql
+def test_a_row_that_cannot_be_compared_is_named(project, caplog):
+    project.begin()
+    project.change(WEEKS.replace("weeks * 7", "7 / weeks"))
+    project.sql("INSERT INTO account (id, euros) VALUES (2, 0), (3, 7)")
+    assert not is_dropped(project)
+    assert "fails for the key 2 (division by zero)" in caplog.text
+
+
+@both
+@pytest.mark.parametrize(
+    "late", ["UPDATE account SET euros = 8", "CREATE INDEX i ON account (euros)"]
+)
+def test_what_happens_after_the_comparison_is_not_lost(project, dialect, late, monkeypatch):
+    is_sealed = dialect == "postgresql" and "UPDATE" in late
+
+    def compare_and_write(*arguments):
+        monkeypatch.undo()
+        dropping.check_values(*arguments)
+        with pytest.raises(IntegrityError, match="would be lost") if is_sealed else nullcontext():
+            project.sql(late)
+
+    project.begin()
+    project.change(WEEKS)
+    monkeypatch.setattr(dropping, "check_values", compare_and_write)
+    assert is_dropped(project) == is_sealed
+
+
+@pytest.mark.parametrize(
+    ("dialect", "call", "create", "named", "remedy"),
+    [
+        ("postgresql", RENAME, TALLY.format("euros"), "function tally", TALLY.format("balance")),
+        (
+            "postgresql",
+            REMOVE,
+            TALLY.format("1 AS euros"),
+            "function tally",
+            "ignored_dependents = ['tally']",
+        ),
+        (
+            "postgresql",
+            RENAME,
+            "ALTER TABLE account ADD CONSTRAINT c CHECK (euros > 0)",
+            "constraint c",
+            "ALTER TABLE account DROP CONSTRAINT c",
+        ),
+        (
+            "postgresql",
+            RENAME,
+            "ALTER TABLE account ALTER euros SET NOT NULL",
+            "NOT NULL",
+            "ALTER TABLE account ALTER euros DROP NOT NULL",
+        ),
+        (
+            "postgresql",
+            REMOVE,
+            "CREATE VIEW v AS SELECT euros FROM account",
+            "view v",
+            "DROP VIEW v",
+        ),
+        ("postgresql", REMOVE, "CREATE INDEX i ON account (fax, euros)", "index i", "DROP INDEX i"),
+        (
+            "sqlite",
+            REMOVE,
+            "CREATE INDEX i ON account (fax, euros)",
+            "index i",
+            "ignored_dependents = ['i']",
+        ),
+        (
+            "sqlite",
+            REMOVE,
+            "CREATE TABLE t (e REFERENCES account (euros))",
+            "foreign key of t",
+            "DROP TABLE t",
+        ),
+    ],
+)
+def test_the_drop_waits_for_what_needs_the_column(project, call, create, named, remedy, caplog):
+    project.begin()
+    project.change(call)
+    project.sql(create)
+    assert not is_dropped(project)
+    assert named in caplog.text
+    (project.sql if remedy[0].isupper() else project.append)(remedy)
+    assert is_dropped(project)
+
+
+def test_a_drop_after_which_writes_would_fail_is_taken_back(project, caplog):
+    copy = "BEGIN INSERT INTO history SELECT * FROM account; END"
+    project.begin(
+        "integer", "CREATE TABLE history (a, b, c)", f"CREATE TRIGGER t DELETE ON account {copy}"
+    )
+    project.change(REMOVE)
+    assert not is_dropped(project)
+    assert "DELETE would fail" in caplog.text
+
+
+@both
+@pytest.mark.parametrize("is_late", [False, True], ids=["before the drop", "after the drop"])
+def test_a_downgrade_says_what_it_loses(project, is_late, caplog):
+    project.begin()
+    project.change("replace_column('account', 'euros', 'c', up='euros * 100', down='c / 100')")
+    project.sql("UPDATE account SET c = 1250")
+    assert not is_late or is_dropped(project)
+    project.alembic("downgrade", "first")
+    assert "1 value of account.c would be lost" in caplog.text
+
+
+OLDER_UPGRADE = """
+import sys, alembic.command, alembic.config, peerupgrade, sqlalchemy
+assert peerupgrade.__file__.startswith(sys.argv[4])
+connect = getattr(sqlalchemy.create_engine(sys.argv[1]), sys.argv[2])
+config = alembic.config.Config(attributes={"connect": connect, "models": None, "options": {}})
+config.set_main_option("script_location", sys.argv[3])
+alembic.command.upgrade(config, "head")
+"""
+
+
+@both
+@pytest.mark.parametrize("connect", ["begin", pytest.param("connect", marks=pytest.mark.trial)])
+def test_a_change_that_an_older_release_has_begun_is_finished(project, connect, tmp_path):
+    (wheel,) = (RELEASES[0].parent / "0.2.0.dev3").glob("*.whl")
+    older = unpack(wheel, tmp_path / "older")
+    project.begin("integer NOT NULL", "CREATE INDEX ix_euros ON account (euros)")
+    project.add("cents", WEEKS, "remove_column('account', 'fax')", expand="cents")
+    python(older, "-c", OLDER_UPGRADE, project.url, connect, project.directory, older)
+    project.sql("INSERT INTO account (id, euros) VALUES (2, 15)")
+    assert not is_dropped(project)
+    project.sql("UPDATE account SET weeks = 3 WHERE id = 2")
+    assert is_dropped(project)
+    assert project.sql("SELECT * FROM account ORDER BY id") == [(1, 1), (2, 3)]
