@@ -16,9 +16,10 @@ import sqlalchemy as sa
 from alembic.util import CommandError, to_tuple
 
 from peerupgrade.integrations.sql import backfill_record, ledger
-from peerupgrade.integrations.sql.columns import filling, reverting, work
+from peerupgrade.integrations.sql.columns import dropping, filling, reverting, work
 from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
 from peerupgrade.integrations.sql.columns.expansion import RUNNING, Running
+from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.table_locks import briefly
@@ -229,12 +230,19 @@ class Steps:
         if self._connection is None:
             return
         was_idle = not self._connection.in_transaction()
-        revisions = reversed([script.revision for script in self._scripts.walk_revisions()])
-        unfilled = work.unfilled(self._ledger(), revisions)
+        known, scripts = self._ledger(), list(self._scripts.walk_revisions())[::-1]
+        unfilled = work.unfilled(known, (script.revision for script in scripts))
         if may_commit(self._context):
             filling.fill_all(self._context, unfilled)
         elif unfilled:
             log.info("New columns are filled when the node starts, because env.py owns the commit")
+        for script in scripts:
+            for change in (
+                changes_of(known, script.revision) if known.is_due(script.revision) else ()
+            ):
+                dropping.report_dependents(
+                    work.statements(self._connection, change), Waivers.of(script)
+                )
         if was_idle:  # Alembic would not commit a later command in a transaction that was left open
             self._connection.commit()
 

@@ -11,6 +11,7 @@ Merely repeating would fail forever in two situations:
   first waits that long for SHARE UPDATE EXCLUSIVE, which holds up no reader and no writer.
 - Requests that use two tables in the opposite order hold the second one while they wait for the
   first. So a repetition locks all tables at its start, beginning with the one that it has missed.
+  Requests may also use both orders, so it first watches for a moment in which all tables are free.
 """
 
 from __future__ import annotations
@@ -41,6 +42,15 @@ _LIMIT_MIN_S, _PAUSE_S, _HOLD_S = 0.02, 0.7, 1.0
 _TABLE = re.compile(r'\s*(?:LOCK|ALTER) TABLE (?!IF |ONLY )((?:"[^"]+"|[\w.])+)', re.IGNORECASE)
 _MAY_LOCK = "SELECT has_table_privilege(to_regclass(:table), 'UPDATE')"
 _DEADLOCK_MS = "SELECT setting::int FROM pg_settings WHERE name = 'deadlock_timeout'"
+_WHEN_FREE = """
+    DO $peerupgrade$ BEGIN FOR turn IN 1..200 LOOP
+        BEGIN
+            LOCK TABLE {} NOWAIT;
+            RETURN;
+        EXCEPTION
+            WHEN lock_not_available THEN PERFORM pg_sleep(0.004);
+        END;
+    END LOOP; END $peerupgrade$"""
 _HOLDS_TABLE = """
     SELECT count(*) FROM pg_locks JOIN pg_class ON pg_class.oid = relation
     WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND relname !~ '^peerupgrade_'
@@ -77,8 +87,14 @@ class _Attempt:
         for table in self.tables:
             self.run(f"SET LOCAL lock_timeout = {self.run(_DEADLOCK_MS).scalar() + 1000}")
             self.lock(table, _VACUUM)
+        tables = {
+            table: mode for table, mode in self.tables.items() if (table, _VACUUM) in self.held
+        }
         # If slow statements precede the change, the tables must stay free during those.
-        for table, mode in self.tables.items() if is_quick and len(self.tables) > 1 else ():
+        if not is_quick or len(tables) < 2:
+            return
+        self.run(_WHEN_FREE.format(", ".join(tables)))
+        for table, mode in tables.items():
             self.limit()
             self.lock(table, mode)
 

@@ -187,3 +187,15 @@ def test_a_change_that_an_older_release_has_begun_is_finished(project, connect, 
     project.sql("UPDATE account SET weeks = 3 WHERE id = 2")
     assert is_dropped(project)
     assert project.sql("SELECT * FROM account ORDER BY id") == [(1, 1), (2, 3)]
+
+
+@postgresql
+def test_the_command_warns_of_a_function_unless_a_later_revision_changes_it(project, caplog):
+    project.begin("integer", TALLY.format("euros"))
+    project.change(RENAME)
+    project.add("later", TALLY.format("balance"))
+    project.upgrade()
+    assert (
+        caplog.text.count("will wait, because account.euros is still used by function tally") == 1
+    )
+    assert is_dropped(project)

@@ -86,7 +86,7 @@ class Trial:
         for database in (self.real, self.twin, self.unchanged):
             database.run(statement)
 
-    def write(self, *releases):
+    def write(self, *releases, is_dropped=False):
         random, example = self.random, self.example
         for _ in range(random.randint(3, 12)):
             release, number, shelf = (
@@ -109,6 +109,14 @@ class Trial:
             )
             if release == NEW and values[NEW] in dict(example.lost).values():
                 continue  # it may change nothing, and then rightly leaves the lost value in place
+            if (
+                release == NEW
+                and values[NEW] == "NULL"
+                and example.has_default
+                and "INSERT" in statement
+                and not is_dropped
+            ):
+                continue  # a limit in the guide: the row gets the default
             sides = {self.real: release, self.twin: self.twin_side, self.unchanged: OLD}
             session = random.choice(SESSIONS)
             answers = [
@@ -172,7 +180,7 @@ class Trial:
         must_wait = example.late or any(self.unchanged.run(query).all() for query in lost)
         before = real.catalog()
         project.finish()
-        self.write(NEW)
+        self.write(NEW, is_dropped=not must_wait)
         assert real.rows("now") == self.twin.rows("now")
         if must_wait:
             assert real.catalog() == before

@@ -131,6 +131,7 @@ class Example:
         self.values = [*kind.values.items(), ("NULL", "NULL")]
         defaults = sometimes(0.4 if self.is_required else 0.08, self.values[:-1])
         self.default = defaults[0] if defaults else None
+        self.has_default = bool(defaults) or kind.type == "preset"
         lost = [pair for pair in kind.lost if pair[1] != "NULL" or not self.is_required]
         indexes = sometimes(0.5 * kind.has_order, INDEXES)
         is_unique = "UNIQUE" in str(indexes)

@@ -8,6 +8,7 @@ inspected once more under the lock of the drop.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 
 from peerupgrade.integrations.sql import ledger
@@ -16,6 +17,8 @@ from peerupgrade.integrations.sql.columns.batches import Pause
 from peerupgrade.integrations.sql.columns.statements import Statements
 from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.ledger import Note
+
+log = logging.getLogger("alembic.runtime.migration")
 
 _DEPENDENTS_SHOWN = 3
 
@@ -34,6 +37,14 @@ def check_dependents(sql: Statements, waivers: Waivers) -> None:
             f' or, if it does not matter, write ignored_dependents = ["{found[0].name}"] at the'
             f" top of the revision"
         )
+
+
+def report_dependents(sql: Statements, waivers: Waivers) -> None:
+    """Warn of what will keep the old column, long before its drop."""
+    try:
+        check_dependents(sql, waivers)
+    except StillNeededError as error:
+        log.warning("The drop will wait, because %s.", error)
 
 
 def seal(sql: Statements, waivers: Waivers) -> bool:

@@ -65,7 +65,6 @@ class Running:
         writes = sql.catalog.try_writes(change.new) if is_shared else {}
         if change.new:
             sql.expand()
-            _check_expressions(sql)
         else:
             sql.release()
         if is_shared:
@@ -77,6 +76,7 @@ class Running:
 
     def _complete(self, sql: Statements, waivers: Waivers) -> None:
         if sql.change.new:
+            _check_expressions(sql)
             filling.fill(sql)
             if lost := comparison.losses(
                 sql, lambda _: None, is_lossy=waivers.is_lossy(sql.change)
@@ -97,10 +97,8 @@ class Running:
                     f"with the new column, {failure}",
                     "change the trigger or the constraint that causes this",
                 )
-            try:
-                dropping.check_dependents(sql, Waivers.of(self.script))
-            except dropping.StillNeededError as error:
-                log.warning("The drop will wait, because %s.", error)
+            if sql.change.new:
+                _check_expressions(sql)
 
 
 RUNNING: ContextVar[Running | None] = ContextVar("expansion", default=None)
