@@ -242,7 +242,7 @@ def test_a_row_that_a_trigger_protects_is_not_lost(project):
 @postgresql
 def test_a_value_that_cannot_be_converted_leaves_no_trigger(project):
     project.begin("integer", "CREATE TYPE kind AS ENUM ('a')", "UPDATE account SET fax = 'b'")
-    with pytest.raises(DBAPIError, match="invalid input value"):
+    with pytest.raises(ConfigError, match="invalid input value"):
         project.change(
             "replace_column('account', 'fax', 'k', sa.Enum(name='kind'), up='fax::kind', down='k')",
         )

@@ -24,6 +24,7 @@ HISTORY = "CREATE TABLE history (LIKE account)"
 @pytest.mark.parametrize(
     ("dialect", "lines", "said"),
     [
+        ("sqlite", [RENAME.replace(")", ", up='nullif(euros, 7)', down='7')")], "allow NULL"),
         ("sqlite", [RENAME.replace("balance", "euros")], "has the same name"),
         ("sqlite", [RENAME.replace("balance", "fax")], "already has a column fax"),
         ("sqlite", ["CREATE TABLE t (e REFERENCES account (euros))", RENAME], "foreign key of t"),
@@ -147,12 +148,13 @@ def test_a_node_with_grants_on_single_tables_is_told_what_to_grant(project, capl
 @postgresql
 @pytest.mark.parametrize("action", ["", "ON DELETE RESTRICT DEFERRABLE", "ON DELETE CASCADE"])
 @pytest.mark.parametrize("default", [None, "0"])
-def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, default):
+def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, default, caplog):
     keys = "SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'f'"
     project.sql("CREATE TABLE bank (id int PRIMARY KEY); INSERT INTO bank VALUES (7)")
     project.begin(f"integer {'NOT NULL' * bool(default)} REFERENCES bank {action}")
     before = project.sql(keys)
     project.change(f"remove_column('account', 'euros', default={default!r})")
+    assert ("no longer deletes" in caplog.text) == ("CASCADE" in action)
     project.alembic("downgrade", "first")
     assert project.sql(keys) == before
     project.upgrade()
@@ -164,3 +166,27 @@ def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, def
     project.upgrade()
     project.finish()
     assert project.columns() == {"fax"}
+
+
+@postgresql
+def test_a_column_may_be_named_like_its_table(project):
+    project.begin(
+        "integer",
+        "ALTER TABLE account ADD account text",
+        TRIGGER.replace("DECLARE r account = NEW;", "").format("NEW.fax = 1", "UPDATE"),
+    )
+    project.change("replace_column('account', 'account', 'name')")
+    project.finish()
+    assert project.columns() == {"euros", "fax", "name"}
+
+
+@postgresql
+@pytest.mark.parametrize(
+    ("arguments", "said"),
+    [("sa.Integer, up='fax::int', down='n'", "key 2 .invalid input"), ("sa.String(1)", "too long")],
+)
+def test_a_value_that_fails_the_fill_is_explained(project, arguments, said, monkeypatch):
+    monkeypatch.setattr(batches, "ROWS", 1)
+    project.begin("integer", "INSERT INTO account (id, fax) VALUES (2, 'n/a'), (3, '1')")
+    with pytest.raises(CommandError, match=f"{said}.*alembic downgrade"):
+        project.change(f"replace_column('account', 'fax', 'n', {arguments})")

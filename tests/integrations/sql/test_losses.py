@@ -82,6 +82,7 @@ def test_what_happens_after_the_comparison_is_not_lost(project, dialect, late, m
     project.change(WEEKS)
     monkeypatch.setattr(dropping, "check_values", compare_and_write)
     assert is_dropped(project) == is_sealed
+    assert dropping.check_values is not compare_and_write, "nothing was compared"
 
 
 @pytest.mark.parametrize(
@@ -199,3 +200,26 @@ def test_the_command_warns_of_a_function_unless_a_later_revision_changes_it(proj
         caplog.text.count("will wait, because account.euros is still used by function tally") == 1
     )
     assert is_dropped(project)
+
+
+@both
+def test_a_value_that_another_column_has_outdated_keeps_the_old_column(project, caplog):
+    project.begin("text", "UPDATE account SET fax = 'a'")
+    project.change(
+        "replace_column('account', 'euros', 'n', up='euros || fax', down='substr(n, 1, 1)')"
+    )
+    assert "not computed again when fax changes" in caplog.text
+    project.sql("UPDATE account SET fax = 'b'")
+    assert not is_dropped(project)
+    project.sql("UPDATE account SET n = euros || fax")
+    assert is_dropped(project)
+
+
+@both
+def test_an_index_goes_when_all_its_columns_are_removed(project):
+    project.begin("integer", "CREATE INDEX i ON account (fax, euros)")
+    project.change(REMOVE, "remove_column('account', 'fax')")
+    project.finish()
+    assert not project.columns()
+    project.alembic("downgrade", "first")
+    assert project.columns() == {"euros", "fax"}

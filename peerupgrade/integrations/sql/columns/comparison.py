@@ -3,11 +3,13 @@
 A value is kept if `down` computes it from the new column. That is true of every write of the new
 release, and of every other value that `up` converts without a loss. Where the author has declared a
 loss, or the old column is NULL, it is enough that the new column has what `up` computes. So a write
-that has bypassed the triggers is noticed even then.
+that has bypassed the triggers is noticed even then. If `up` reads further columns, which may have
+changed since, both must be true.
 """
 
 from __future__ import annotations
 
+import re
 from functools import partial
 
 from sqlalchemy.exc import DBAPIError
@@ -18,8 +20,16 @@ from peerupgrade.integrations.sql.columns.statements import Statements, has_word
 from peerupgrade.integrations.sql.sqlstates import first_line, is_about_value
 from peerupgrade.wording.sentences import counted
 
+_NO_COLUMN = re.compile(r"(?i)'[^']*'|(::|\bAS\s+)\w+|\w+[(.]")  # text, types, functions, tables
 _KEYS_SHOWN = 3
 _READS_PER_WRITE = 10  # reading a row is so much cheaper than filling it
+
+
+def other_inputs(sql: Statements) -> list[str]:
+    """Return the columns besides the old one that `up` reads."""
+    change, code = sql.change, _NO_COLUMN.sub(" ", sql.change.up)
+    others = set(sql.catalog.names()) - {change.old, change.new, *change.before.key}
+    return sorted(name for name in others if has_word(code, name))
 
 
 def is_kept(sql: Statements, *, is_lossy: bool) -> str:
@@ -30,6 +40,8 @@ def is_kept(sql: Statements, *, is_lossy: bool) -> str:
         down = f"SELECT ({down}) FROM ({blank}) AS blank"
     is_restored = sql.is_same(sql.old, sql.as_stored(down, change.before.type))
     is_converted = sql.is_same(sql.new, sql.as_stored(change.up, change.type))
+    if not is_lossy and other_inputs(sql):
+        is_restored = f"{is_restored} AND {is_converted}"
     may_differ = "1 = 1" if is_lossy else sql.is_null(sql.old)
     return (
         f"CASE WHEN {is_restored} THEN 1 = 1 WHEN {may_differ} THEN {is_converted} ELSE 1 = 0 END"

@@ -16,7 +16,7 @@ from peerupgrade.integrations.sql.columns import comparison, work
 from peerupgrade.integrations.sql.columns.batches import Pause
 from peerupgrade.integrations.sql.columns.statements import Statements
 from peerupgrade.integrations.sql.columns.waivers import Waivers
-from peerupgrade.integrations.sql.ledger import Note
+from peerupgrade.integrations.sql.ledger import Ledger, Note
 
 log = logging.getLogger("alembic.runtime.migration")
 
@@ -29,7 +29,8 @@ class StillNeededError(Exception):
 
 def check_dependents(sql: Statements, waivers: Waivers) -> None:
     """Raise `StillNeededError` if something in the catalog needs the old column."""
-    found = [one for one in sql.catalog.dependents() if one.name not in waivers.ignored_dependents]
+    ignored = waivers.ignored_dependents | _emptied_indexes(sql)
+    found = [one for one in sql.catalog.dependents() if one.name not in ignored]
     if found:
         users = " and ".join(map(str, found[:_DEPENDENTS_SHOWN]))
         raise StillNeededError(
@@ -37,6 +38,14 @@ def check_dependents(sql: Statements, waivers: Waivers) -> None:
             f' or, if it does not matter, write ignored_dependents = ["{found[0].name}"] at the'
             f" top of the revision"
         )
+
+
+def _emptied_indexes(sql: Statements) -> set[str]:
+    """Return the indexes whose columns are all being removed."""
+    changes = (change for _, change in work.in_progress(Ledger.read(sql.connection)))
+    table = sql.change.old_name.table
+    removed = {one.old for one in changes if not one.new and one.old_name.table == table}
+    return {index.name for index in sql.change.before.indexes if removed.issuperset(index.columns)}
 
 
 def report_dependents(sql: Statements, waivers: Waivers) -> None:

@@ -17,6 +17,7 @@ from peerupgrade.integrations.sql.columns.statements import Statements, quoted
 from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.labels import footprint_of
 from peerupgrade.integrations.sql.ledger import Ledger
+from peerupgrade.integrations.sql.sqlstates import first_line, is_about_value
 
 if TYPE_CHECKING:
     from alembic.runtime.migration import MigrationContext
@@ -99,9 +100,28 @@ class Running:
                 )
             if sql.change.new:
                 _check_expressions(sql)
+            _warn(sql)
 
 
 RUNNING: ContextVar[Running | None] = ContextVar("expansion", default=None)
+
+
+def _warn(sql: Statements) -> None:
+    """Say in which ways the previous release is not served as before."""
+    change = sql.change
+    if change.converts and (inputs := comparison.other_inputs(sql)):
+        log.warning(
+            "%s is not computed again when %s changes, and such a row will hold back the drop. To"
+            " merge columns, write the revisions by hand.",
+            *(change.new_name, " or ".join(inputs)),
+        )
+    for key in change.before.foreign_keys:
+        if "ON DELETE CASCADE" in key.definition:
+            log.warning(
+                "Deleting from %s no longer deletes rows of %s, in either release, because the new"
+                " release does not know %s.",
+                *(key.parent, change.table, change.old),
+            )
 
 
 def _rules(sql: Statements) -> object:
@@ -125,9 +145,22 @@ def _convert_sample(sql: Statements) -> None:
         order = ", ".join(f"{quoted(name)} {direction}" for name in change.before.key)
         rows = f"SELECT * FROM {sql.table} ORDER BY {order} LIMIT {batches.ROWS}"
         rows = f"SELECT *, {up} AS {sql.new} FROM ({rows}) AS {quoted(change.table)}"
-        sql.run(
-            f"SELECT count({sql.new}), count({down}) FROM ({rows}) AS {quoted(change.table)}"
-        ).all()
+        counts = f"count(*) - count({sql.new}), count({down})"
+        try:
+            empty = sql.run(f"SELECT {counts} FROM ({rows}) AS {quoted(change.table)}").scalar()
+        except sa.exc.DBAPIError as error:
+            if not is_about_value(error):
+                raise
+            reason = f"the conversion fails ({first_line(error)})"
+            raise change.refusal(
+                reason, "correct such values, or let `up` and `down` handle them"
+            ) from None
+        if empty and change.before.is_required:
+            raise change.refusal(
+                "it is NOT NULL, but `up` gives NULL for some rows",
+                f"complete `up`; or allow NULL in {change.old} and drop its default, earlier in"
+                f" the revision",
+            )
 
 
 def _check_expressions(sql: Statements) -> None:

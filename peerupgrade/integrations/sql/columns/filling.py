@@ -16,6 +16,7 @@ from peerupgrade.integrations.sql.columns.batches import Batch, Pause
 from peerupgrade.integrations.sql.columns.change import ColumnChange
 from peerupgrade.integrations.sql.columns.statements import Statements, listed
 from peerupgrade.integrations.sql.columns.waivers import Waivers
+from peerupgrade.integrations.sql.sqlstates import first_line, is_about_value
 from peerupgrade.integrations.sql.transactions import committed
 
 if TYPE_CHECKING:
@@ -60,9 +61,14 @@ def fill(sql: Statements, pause: Pause = time.sleep) -> None:
     statement = f"UPDATE {sql.table} SET {sql.new} = ({change.up})"
 
     def update(batch: Batch) -> int:
-        return sql.fill(
-            lambda: batch.run(statement, is_unfilled).rowcount, is_limited=batch.size > 1
-        )
+        try:
+            return sql.fill(
+                lambda: batch.run(statement, is_unfilled).rowcount, is_limited=batch.size > 1
+            )
+        except DBAPIError as error:
+            if not is_about_value(error):
+                raise
+            raise change.refusal(_culprit(batch, error), _REMEDY) from None
 
     log.info("Filling %s", change.new_name)
     for _ in range(_PASSES):
@@ -75,6 +81,17 @@ def fill(sql: Statements, pause: Pause = time.sleep) -> None:
     if change.before.is_required and (key := _any_key(sql, is_empty)) is not None:
         raise change.refusal(f"it is NOT NULL, but `up` gives NULL for the key {key}", _REMEDY)
     sql.finish()
+
+
+def _culprit(batch: Batch, error: DBAPIError) -> str:
+    """Describe the failure of a batch, with the key of its row if a query can find that."""
+    sql = batch.sql
+    try:
+        if sql.commits:  # otherwise the transaction has failed
+            comparison.matching(sql.is_null(sql.as_stored(sql.change.up, sql.change.type)), batch)
+    except comparison.UnconvertibleError as found:
+        return str(found)
+    return f"the conversion fails ({first_line(error)})"
 
 
 def _any_key(sql: Statements, condition: str) -> str | None:

@@ -157,7 +157,8 @@ def _check_others(known: Ledger, change: ColumnChange) -> None:
             raise change.refusal(
                 f"revision {revision} is still changing {other.old_name}, and the two changes share"
                 " a column or an index",
-                "make this change after the cluster has dropped that column",
+                "make this change after the cluster has dropped that column; to merge columns, or"
+                " to change both at once, write the revisions by hand",
             )
 
 

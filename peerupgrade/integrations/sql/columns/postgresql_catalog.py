@@ -59,7 +59,8 @@ _PLAIN_INDEXES = """
         AND right(pg_get_indexdef(indexrelid), length(tail)) = tail"""
 # `goes_along` is true for an object that PostgreSQL drops with the column.
 _DEPENDENTS = """
-    SELECT pg_describe_object(classid, objid, objsubid) AS description,
+    SELECT replace(pg_describe_object(classid, objid, objsubid), 'rule _RETURN on ', '')
+            AS description,
         (pg_identify_object(classid, objid, objsubid)).type AS kind,
         coalesce(conname::text, (pg_identify_object(classid, objid, objsubid)).name) AS name,
         bool_or(deptype = 'a') AS goes_along, contype,
@@ -79,7 +80,8 @@ _FOREIGN_KEYS = """
     WHERE conrelid = to_regclass(:table) AND attname = :column AND contype = 'f'
         AND confdeltype <> 'n' AND conparentid = 0"""
 _TRIGGERS = """
-    SELECT tgname AS name, prosrc || ' ' || pg_get_triggerdef(pg_trigger.oid) AS code
+    SELECT tgname AS name,
+        prosrc || substring(pg_get_triggerdef(pg_trigger.oid) FROM ' FOR EACH .*') AS code
     FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
     WHERE tgrelid = to_regclass(:table) AND NOT tgisinternal AND tgname !~ '^zz_peerupgrade_'"""
 # A function may get the table as the type of an argument, or both names from its trigger.
@@ -95,7 +97,7 @@ _FUNCTIONS = """
 _WRITABLE = """
     SELECT attname, attidentity = '' AS is_plain FROM pg_attribute
     WHERE attrelid = to_regclass(:table) AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
-        AND attname <> :column ORDER BY attnum"""
+    ORDER BY attnum"""
 _COMMENT_OR_TEXT = re.compile(r"('[^']*')|--[^\n]*|/\*.*?\*/", re.DOTALL)
 
 
@@ -127,6 +129,10 @@ class PostgreSQLCatalog(Catalog):
                 self.run("ROLLBACK TO rehearsal")
                 self.run("RELEASE rehearsal")
 
+    def names(self) -> list[str]:
+        """Return the names of the columns that can be written."""
+        return [column.attname for column in self.ask(_WRITABLE)]
+
     def describe(self) -> Column:
         """Return the old column, or raise `ConfigError` for something that would be lost."""
         change, column = self.change, self.column(self.change.old)
@@ -135,7 +141,7 @@ class PostgreSQLCatalog(Catalog):
                 "there is no such column", "check the names; a schema is given as schema="
             )
         if column.obstacle and change.new:
-            raise change.refusal(column.obstacle)
+            raise change.refusal(column.obstacle, "write the expansion and the contraction by hand")
         indexes = self._plain_indexes()
         users = [
             one.description for one in self._listed(indexes) if change.new or not one.goes_along
@@ -244,7 +250,8 @@ class PostgreSQLCatalog(Catalog):
 
     def try_writes(self, omitted: str) -> Mapping[str, str]:
         """Write one row of the table in each way, and roll that back."""
-        table, columns, results = self.table, self.ask(_WRITABLE, omitted), {}
+        table, results = self.table, {}
+        columns = [column for column in self.ask(_WRITABLE) if column.attname != omitted]
         row, names = (
             f"ctid = (SELECT ctid FROM {table} LIMIT 1)",
             listed(one.attname for one in columns),

@@ -34,6 +34,10 @@ class SQLiteCatalog(Catalog):
         query = "SELECT sql FROM sqlite_master WHERE type = 'table' AND name = :name COLLATE NOCASE"
         return str(self.connection.scalar(sa.text(query), {"name": self.change.table}))
 
+    def names(self) -> list[str]:
+        """Return the names of the columns that can be written."""
+        return [column.name for column in self.columns() if not column.hidden]
+
     def describe(self) -> Column:
         """Return the old column, or raise `ConfigError` for something that would be lost."""
         change = self.change
@@ -113,9 +117,7 @@ class SQLiteCatalog(Catalog):
 
     def try_writes(self, omitted: str) -> Mapping[str, str]:
         """Compile each kind of write. SQLite compiles the table's triggers with it."""
-        names = [
-            quoted(one.name) for one in self.columns() if not one.hidden and one.name != omitted
-        ]
+        names = [quoted(name) for name in self.names() if name != omitted]
         writes = {
             "UPDATE": f"{self.table} SET {', '.join(f'{name} = {name}' for name in names)}",
             "DELETE": f"FROM {self.table}",

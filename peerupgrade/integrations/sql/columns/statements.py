@@ -50,6 +50,10 @@ class Catalog(Target, ABC):
     """Inspects the table of a change, and alters nothing."""
 
     @abstractmethod
+    def names(self) -> list[str]:
+        """Return the names of the columns that can be written."""
+
+    @abstractmethod
     def describe(self) -> Column:
         """Return the old column, or raise `ConfigError` for something that would be lost."""
 
