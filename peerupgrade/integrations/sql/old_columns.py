@@ -27,9 +27,12 @@ from peerupgrade.integrations.sql.contractions import fenced, note_contracted
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.history import Revision
 from peerupgrade.integrations.sql.ledger import Ledger, Note
+from peerupgrade.integrations.sql.sqlstates import LOCKED, sqlstate
+from peerupgrade.integrations.sql.table_locks import oldest_user
 
 _LOOKING_MS = 60_000  # after this, the member may be dead
-_REST_FACTOR, _REST_MAX_MS = 20, 600_000  # a finding lasts so much longer than the look has taken
+_REST_FACTOR = 20  # a finding lasts so much longer than its comparison has taken
+_REST_MIN_S, _REST_MAX_S = 5.0, 600.0
 
 
 class OldColumns:
@@ -41,6 +44,7 @@ class OldColumns:
         self._engine, self._revision, self._fence, self._now_ms = engine, revision, fence, now_ms
         self._waivers, self._began_s = Waivers.of(revision.script), time.monotonic()
         self._changes: list[ColumnChange] = []
+        self._comparing_s = 0.0
 
     def inspect(self, pause: Pause) -> Wait | None:
         """Look at the catalog and at all rows, and return why the columns must stay."""
@@ -68,7 +72,14 @@ class OldColumns:
                 with self._engine.connect() as connection:
                     connection.execution_options(isolation_level="AUTOCOMMIT")
                     sql = work.statements(connection, change, commits=True)
-                    dropping.check_values(sql, self._waivers, pause)
+                    self._compare(sql, pause)
+
+    def _compare(self, sql: Statements, pause: Pause) -> None:
+        began_s = time.monotonic()
+        try:
+            dropping.check_values(sql, self._waivers, pause)
+        finally:
+            self._comparing_s += time.monotonic() - began_s
 
     def drop(self) -> Wait | None:
         """Drop the inspected columns, each in its own transaction, so that one table is locked."""
@@ -88,9 +99,23 @@ class OldColumns:
         return changes_of(known, self._revision.id) if known.is_due(self._revision.id) else []
 
     def _transaction(self, change: ColumnChange, step: Callable[[Statements], object]) -> None:
-        with self._engine.begin() as connection:
+        with self._engine.connect() as connection:
             sql = work.statements(connection, change)
-            fenced(connection, self._fence, lambda: change in self._due(connection) and step(sql))
+            try:
+                with connection.begin():
+                    fenced(
+                        connection,
+                        self._fence,
+                        lambda: change in self._due(connection) and step(sql),
+                    )
+            except sa.exc.DBAPIError as error:
+                if sqlstate(error) not in LOCKED:
+                    raise
+                pid = oldest_user(connection, sql.table)
+                who = "" if pid is None else f" (process {pid})"
+                raise dropping.StillNeededError(
+                    f"long transactions keep using {change.table}{who}. End them, or wait"
+                ) from None
 
     def _finding(self, look: Callable[[], None]) -> Wait | None:
         found = None
@@ -99,9 +124,10 @@ class OldColumns:
         except dropping.StillNeededError as error:
             found = Wait(str(error), needs_operator=True)
         finally:
-            took_ms = round((time.monotonic() - self._began_s) * 1000)
+            rest_s = min(_REST_MIN_S + _REST_FACTOR * self._comparing_s, _REST_MAX_S)
+            lasts_ms = round((time.monotonic() - self._began_s + rest_s) * 1000)
             with suppress(sa.exc.SQLAlchemyError), self._engine.begin() as connection:
-                self._note(connection, found, took_ms + min(took_ms * _REST_FACTOR, _REST_MAX_MS))
+                self._note(connection, found, lasts_ms)
         return found
 
     def _note(self, connection: sa.Connection, found: Wait | None, lasts_ms: int) -> None:

@@ -23,7 +23,7 @@ from peerupgrade.integrations.sql.columns.waivers import Waivers
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.table_locks import briefly
-from peerupgrade.integrations.sql.transactions import committed, may_commit
+from peerupgrade.integrations.sql.transactions import committed, include_ddl, may_commit
 from peerupgrade.reading.footprint import Footprint, Name
 
 if TYPE_CHECKING:
@@ -159,6 +159,7 @@ class Steps:
 
     def _briefly(self, script: Script, run: Callable[[], None]) -> None:
         if self._connection is not None and footprint_of(script).uses_helpers:
+            include_ddl(self._connection)
             briefly(self._connection, run)
         else:
             run()
@@ -290,7 +291,9 @@ class Steps:
 
         known = self._ledger()
         if known.get(Note.DOWNGRADED, revision) is None:
+            reverting.report_lockout(connection, revision)
             reverting.report_losses(self._context, connection, revision)
+            include_ddl(connection)
             briefly(connection, begin)
         reverting.finish(self._context, connection, revision)
         ledger.erase(connection, revision, Note.DOWNGRADED)

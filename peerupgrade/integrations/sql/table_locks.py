@@ -55,6 +55,10 @@ _HOLDS_TABLE = """
     SELECT count(*) FROM pg_locks JOIN pg_class ON pg_class.oid = relation
     WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p') AND relname !~ '^peerupgrade_'
         AND mode ~ '^(Share|ShareRowExclusive|Exclusive|AccessExclusive)Lock'"""
+_USERS = """
+    SELECT pid FROM pg_locks JOIN pg_stat_activity USING (pid)
+    WHERE relation = to_regclass(:table) AND datname = current_database() AND granted
+    ORDER BY xact_start NULLS FIRST"""
 _WAITERS = """
     SELECT count(*) FROM pg_locks WHERE NOT granted AND locktype <> 'advisory'
         AND pg_backend_pid() = ANY(pg_blocking_pids(pid))"""
@@ -199,3 +203,8 @@ def is_in_the_way(connection: sa.Connection) -> bool:
     if attempt is None or attempt.began_s is None:
         return False
     return time.monotonic() > attempt.began_s + _HOLD_S and bool(attempt.run(_WAITERS).scalar())
+
+
+def oldest_user(connection: sa.Connection, table: str) -> int | None:
+    """Return the process of the oldest transaction that uses a table, whose name is quoted."""
+    return connection.scalars(sa.text(_USERS), {"table": table}).first()

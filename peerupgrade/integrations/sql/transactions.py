@@ -1,4 +1,4 @@
-"""Ends Alembic's transaction early, so that long work holds no lock."""
+"""Controls Alembic's transaction, so that long work holds no lock and a refusal is complete."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import sqlalchemy as sa
+
+from peerupgrade.integrations.sql.ledger import NOTES
 
 if TYPE_CHECKING:
     from alembic.runtime.migration import MigrationContext
@@ -20,6 +22,18 @@ def may_commit(context: MigrationContext) -> bool:
 def is_autocommit(connection: sa.Connection) -> bool:
     """Return True if a connection to PostgreSQL begins no transaction by itself."""
     return getattr(connection.connection.dbapi_connection, "autocommit", False) is True
+
+
+def include_ddl(connection: sa.Connection) -> None:
+    """Let a rollback also undo the next changes of tables on SQLite.
+
+    Its driver begins a transaction only when rows are written. If foreign keys are enforced, that
+    must stay so: a revision may turn them off to copy a table, which a transaction would prevent.
+    """
+    if connection.dialect.name == "sqlite" and not connection.scalar(
+        sa.text("PRAGMA foreign_keys")
+    ):
+        connection.execute(NOTES.delete().where(sa.false()))
 
 
 @contextmanager

@@ -190,3 +190,34 @@ def test_a_value_that_fails_the_fill_is_explained(project, arguments, said, monk
     project.begin("integer", "INSERT INTO account (id, fax) VALUES (2, 'n/a'), (3, '1')")
     with pytest.raises(CommandError, match=f"{said}.*alembic downgrade"):
         project.change(f"replace_column('account', 'fax', 'n', {arguments})")
+
+
+def test_sqlite_refuses_a_default_that_would_overwrite_the_old_one(project):
+    project.begin("integer NOT NULL DEFAULT '5'")
+    with pytest.raises(ConfigError, match="default 6 is not what `up` makes of"):
+        project.change(RENAME.replace(")", ", default='6')"))
+    project.head = "first"
+    project.change(RENAME.replace(")", ", default='5.0')"))
+
+
+def test_sqlite_runs_the_tables_insert_trigger_before_its_update_trigger(project):
+    """The triggers of a full-text index rely on that order."""
+    log = "CREATE TRIGGER on_{0} AFTER {0} ON account BEGIN INSERT INTO log VALUES ('{0}'); END"
+    project.begin("integer", "CREATE TABLE log (what)", *map(log.format, ("insert", "update")))
+    project.change(RENAME)
+    project.sql("INSERT INTO account (id, euros) VALUES (2, 2)")
+    assert project.sql("SELECT * FROM log")[0] == ("insert",)
+
+
+@both
+def test_a_refusal_takes_back_the_authors_own_statements(project):
+    project.begin()
+    with pytest.raises(ConfigError, match="same name"):
+        project.change("ALTER TABLE account DROP fax", RENAME.replace("balance", "euros"))
+    project.head = "first"
+    project.change(RENAME)
+    project.append("def downgrade(): op.drop_column('account', 'balance')")
+    project.finish()
+    with pytest.raises(ConfigError, match=r"downgrade\(\)"):
+        project.alembic("downgrade", "first")
+    assert project.sql("SELECT * FROM account") == [(1, None, 7)]

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from peerupgrade.errors import ConfigError
-from peerupgrade.integrations.sql import table_locks
+from peerupgrade.integrations.sql import contractions, table_locks
 from peerupgrade.integrations.sql.columns import batches, filling
 from tests.support.waiting import wait_until
 
@@ -164,3 +164,15 @@ def test_a_slow_batch_is_split(project):
     assert project.sql("SELECT count(n), count(DISTINCT xmin::text) > 1 FROM account") == [
         (100, True)
     ]
+
+
+def test_a_drop_names_the_transaction_that_it_waits_for(project, caplog, monkeypatch):
+    monkeypatch.setattr(contractions, "_ATTEMPTS", 1)
+    project.begin()
+    project.change(RENAME)
+    with project.engine.begin() as report:
+        pid = report.exec_driver_sql("SELECT pg_backend_pid() FROM account").scalar()
+        project.finish()
+    assert f"keep using account (process {pid})" in caplog.text
+    project.finish()
+    assert "euros" not in project.columns()

@@ -6,6 +6,7 @@ import pytest
 from sqlalchemy.exc import IntegrityError
 
 from peerupgrade.integrations.sql.columns import batches, dropping
+from peerupgrade.integrations.sql.fence import Fence
 from tests.support.deploys import python
 from tests.support.releases import RELEASES, unpack
 
@@ -161,7 +162,9 @@ def test_a_downgrade_says_what_it_loses(project, is_late, caplog):
     project.change("replace_column('account', 'euros', 'c', up='euros * 100', down='c / 100')")
     project.sql("UPDATE account SET c = 1250")
     assert not is_late or is_dropped(project)
+    Fence("shop").create(project.engine)
     project.alembic("downgrade", "first")
+    assert ("may refuse the previous release" in caplog.text) == is_late
     assert "1 value of account.c would be lost" in caplog.text
 
 

@@ -8,8 +8,7 @@ names that a function puts together.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import sqlalchemy as sa
@@ -117,17 +116,6 @@ class PostgreSQLCatalog(Catalog):
         """Return True if a type is a domain with a default."""
         query = sa.text("SELECT typdefault IS NOT NULL FROM pg_type WHERE oid = to_regtype(:name)")
         return bool(self.connection.scalar(query, {"name": uncollated(type_)}))
-
-    @contextmanager
-    def rolled_back(self) -> Iterator[None]:
-        """Undo some statements of a transaction, whether or not they fail."""
-        self.run("SAVEPOINT rehearsal")
-        try:
-            yield
-        finally:
-            if not self.connection.invalidated:
-                self.run("ROLLBACK TO rehearsal")
-                self.run("RELEASE rehearsal")
 
     def names(self) -> list[str]:
         """Return the names of the columns that can be written."""

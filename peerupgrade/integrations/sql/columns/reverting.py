@@ -15,6 +15,7 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 from sqlalchemy.exc import IntegrityError, ProgrammingError
 
+from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.columns import comparison, filling, work
 from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
@@ -42,6 +43,18 @@ def report_losses(context: MigrationContext, connection: sa.Connection, revision
                 _report_losses(work.statements(connection, _opposite(change), commits=True))
 
 
+def report_lockout(connection: sa.Connection, revision: str) -> None:
+    """Warn if a downgrade comes so late that no release may be left to serve."""
+    is_late = any(one.new for one in changes_of(Ledger.read(connection), revision, Note.DROPPED))
+    if is_late and (clusters := ledger.clusters(connection)):
+        log.warning(
+            "The old columns of revision %s were already dropped, so the cluster %s may refuse the"
+            " previous release. This release fails after the downgrade. To let it serve again, run"
+            " `alembic upgrade head`.",
+            *(revision, min(clusters)),
+        )
+
+
 def _report_losses(back: Statements) -> None:
     if back.change.converts and (lost := comparison.losses(back, time.sleep, is_lossy=False)):
         log.warning("The downgrade keeps only what `down` computes: %s.", lost)
@@ -50,6 +63,12 @@ def _report_losses(back: Statements) -> None:
 def begin(connection: sa.Connection, revision: str) -> None:
     """Drop the new columns that are not needed any longer, and add the old ones that are gone."""
     known = Ledger.read(connection)
+    for change in (*changes_of(known, revision), *changes_of(known, revision, Note.DROPPED)):
+        if change.new and work.statements(connection, change).catalog.rules(change.new) is None:
+            raise ConfigError(
+                f"revision {revision} cannot be reverted, because {change.new_name} is gone",
+                hint="leave both columns out of its downgrade(); peerupgrade reverts their change",
+            )
     ledger.erase(connection, revision, Note.COLUMN, Note.DROPPED)
     for change in changes_of(known, revision):
         work.statements(connection, change).undo()

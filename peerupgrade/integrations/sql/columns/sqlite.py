@@ -8,8 +8,9 @@ of ALTER TABLE describes for NOT NULL and defaults.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, TypeVar
 
 import sqlalchemy as sa
 
@@ -95,7 +96,21 @@ class SQLite(Statements):
 
     def restore_triggers(self) -> None:
         """Create the triggers, unless they exist. `batch_alter_table` loses them."""
-        self._create_triggers(is_filled=self.change.is_filled)
+        if not any(one.name.startswith(self.trigger) for one in self._triggers()):
+            self.briefly(lambda: self._create_triggers(is_filled=self.change.is_filled))
+
+    def _triggers(self) -> Sequence[Any]:
+        return self.connection.execute(sa.text(_ALL_TRIGGERS), {"table": self.change.table}).all()
+
+    @contextmanager
+    def _without_triggers(self) -> Iterator[None]:
+        """Remove all triggers of the table for a moment. After an error, the caller rolls back."""
+        triggers = self._triggers()
+        for trigger in triggers:
+            self.run(f"DROP TRIGGER {quoted(trigger.name)}")
+        yield
+        for trigger in triggers:
+            self.connection.exec_driver_sql(trigger.sql)
 
     def _create_triggers(self, *, is_filled: bool) -> None:
         change, before, table = self.change, self.change.before, self.table
@@ -115,23 +130,19 @@ class SQLite(Statements):
             f" BEGIN {set_new} AND {old} IS NOT {down};",
             f"UPDATE OF {new} ON {table} WHEN NEW.{new} IS NOT OLD.{new} BEGIN {set_old};",
         )
-        for name, body in zip(_TRIGGERS, bodies, strict=True):
-            end = f"{check} END" if before.is_required else "END"
-            self.run(f"CREATE TRIGGER IF NOT EXISTS {self.trigger}_{name} AFTER {body} {end}")
+        end = f"{check} END" if before.is_required else "END"
+        # SQLite runs the oldest trigger last. The table's own ones, such as those of a full-text
+        # index, must learn of a write before they learn of the update that ours add to it.
+        with self._without_triggers():
+            for name, body in zip(_TRIGGERS, bodies, strict=True):
+                self.run(f"CREATE TRIGGER {self.trigger}_{name} AFTER {body} {end}")
 
     def fill(self, update: Callable[[], int], *, is_limited: bool) -> int:
         """Run one batch. Triggers cannot be turned off, so its transaction removes them briefly."""
 
         def quietly() -> int:
-            triggers = self.connection.execute(
-                sa.text(_ALL_TRIGGERS), {"table": self.change.table}
-            ).all()
-            for trigger in triggers:
-                self.run(f"DROP TRIGGER {quoted(trigger.name)}")
-            rows = update()
-            for trigger in triggers:
-                self.connection.exec_driver_sql(trigger.sql)
-            return rows
+            with self._without_triggers():
+                return update()
 
         return self.briefly(quietly)
 

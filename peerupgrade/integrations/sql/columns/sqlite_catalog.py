@@ -99,6 +99,29 @@ class SQLiteCatalog(Catalog):
                     f" checks before a trigger can act",
                     "move the default to the model first",
                 )
+        if change.default is not None and not self._do_defaults_agree():
+            raise change.refusal(
+                f"the default {change.default} is not what `up` makes of {change.before.default},"
+                f" so it would overwrite that value in an insert of the previous release",
+                "give the matching default, and change it after the drop",
+            )
+
+    def _do_defaults_agree(self) -> bool:
+        """Compare the defaults in a row, because only a column converts them to its type."""
+        change, scratch = self.change, f"temp.{self.trigger}"
+        columns = [
+            f"{self.old} {change.before.type} DEFAULT ({change.before.default})",
+            f"{self.new} {change.type} DEFAULT ({change.default})",
+            *(quoted(one.name) for one in self.columns() if one.name != change.old),
+        ]
+        with self.rolled_back():
+            self.run(f"CREATE TABLE {scratch} ({', '.join(columns)})")
+            self.run(f"INSERT INTO {scratch} DEFAULT VALUES")
+            return bool(
+                self.run(
+                    f"SELECT {self.new} IS +({change.up}) FROM {scratch} AS {self.table}"
+                ).scalar()
+            )
 
     def dependents(self) -> list[Dependent]:
         """Return what needs the old column now."""

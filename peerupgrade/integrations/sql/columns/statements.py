@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar
 
@@ -48,6 +49,17 @@ class Target:
 
 class Catalog(Target, ABC):
     """Inspects the table of a change, and alters nothing."""
+
+    @contextmanager
+    def rolled_back(self) -> Iterator[None]:
+        """Undo some statements of a transaction, whether or not they fail."""
+        self.run("SAVEPOINT rehearsal")
+        try:
+            yield
+        finally:
+            if not self.connection.invalidated:
+                self.run("ROLLBACK TO rehearsal")
+                self.run("RELEASE rehearsal")
 
     @abstractmethod
     def names(self) -> list[str]:
