@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import threading
 
 import pytest
 import sqlalchemy as sa
@@ -11,6 +12,7 @@ from peerupgrade.core.messages.requests import SetHold, SkipMigration
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.sql.contractor import Contractor
+from tests.support.waiting import wait_until
 
 both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 
@@ -292,11 +294,15 @@ async def test_a_program_that_never_waits_for_its_admission(shop):
 
 async def open_the_gate(shop):
     """Finish the backfill while the contraction stays due, and write a newer value."""
+    earlier = set(threading.enumerate())  # a transaction may outlive its node for a moment
     await shop.start("old")
     shop.gated_change()
     shop.project.map("euros")
     await (await shop.deploy("new", "cents", bake_s=1)).wait_migrated("cents")
     await shop.stop("new")
+    wait_until(
+        lambda: all(one.name != "peerupgrade-call" for one in set(threading.enumerate()) - earlier)
+    )
     shop.project.registry.dispose()
     shop.project.sql("UPDATE account SET euros = 12, cents = 1250")
 
