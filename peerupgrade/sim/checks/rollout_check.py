@@ -181,9 +181,7 @@ class RolloutCheck:
         membership, store = machine.node.membership, world.store
         member = store.state.members.get(machine.name)
         has_lost_writes = store.verified_record is None or store.unnoticed
-        if has_lost_writes or (
-            member is not None and member.incarnation != membership.incarnation
-        ):
+        if has_lost_writes or (member is not None and member.incarnation != membership.incarnation):
             member = None  # the store lost what it had, or knows another start
         goes_back = progress.is_restoring or progress.undo_began is not None
         if progress.step is TurnStep.INSTALL and not goes_back:
