@@ -117,3 +117,13 @@ def test_why_does_not_ask_for_the_newer_version():
     end = EndedRollout("3.9", V("1.0"), 1, 2, aborted=True, downgrade=True)
     (left,) = find_blockers(view("1.0", *half, rollout_end=end), 1_000_000)
     assert "peerupgrade rollback 1.0; or: peerupgrade upgrade start 2.0" in left.remedy
+
+
+def test_a_downgrade_that_was_aborted_is_not_rolled_back_to_its_own_version():
+    had_begun = member("a", "2.0", turn_progress=TurnProgress("3.10", V("1.0"), V("2.0")))
+    end = EndedRollout.of(replace(TO_1, aborted=True), 2000, all_left_out=False)
+    shown = view("1.0", had_begun, member("b", "2.0"), rollout_end=end)
+    assert refused(shown, AbortRollout("ann", rollback=True)) == "nothing_to_roll_back"
+    with pytest.raises(RefusedError) as error:
+        apply_command(shown, AbortRollout("ann"))
+    assert "--rollback" not in error.value.hint

@@ -249,6 +249,13 @@ def _roll_back_ended(
         hint += _rollback_hint(snapshot, record)
         raise RefusedError("no rollout is under way", rule=Rule.NO_ROLLOUT, hint=hint)
     _check_no_downgrade(record)
+    if not last.kind.can_be_rolled_back:
+        raise RefusedError(
+            f"the last rollout was a downgrade to {last.version}, which cannot be rolled back",
+            rule=Rule.NOTHING_TO_ROLL_BACK,
+            hint=f"to install a newer release: {hint}; to complete the downgrade: peerupgrade"
+            f" rollback {last.version}",
+        )
     rollback = _as_rollback(last, command, snapshot.now_ms)
     keep = _not_restorable(snapshot, record, rollback)
     rollback = roll_back_all(rollback, keep=keep)
@@ -277,7 +284,7 @@ def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
     The text is appended to the hint of a refusal. It is "" if there are no such nodes.
     """
     last = record.rollout_end
-    if last is None:
+    if last is None or not last.kind.can_be_rolled_back:
         return ""
     left = pending_members(with_rollout(snapshot, _as_rollback(last, AbortRollout(""), 0)))
     names = join_names([member.id for member in left])
