@@ -129,8 +129,8 @@ def _message(refused: Refused, node_id: str) -> tuple[str, str]:
     if rule == Rule.SLOT_IN_USE and other and other.health and not is_healthy(other.health):
         return (
             f"{node_id!r} is not up again: its program {health_text(other.health)}",
-            "start it if it is stopped, and wait until it is healthy; if it was not taken down, add"
-            " --unused",
+            "start it if it is stopped, and wait until it is healthy; if it was not taken down, or"
+            " a rollout is to repair it, add --unused",
         )
     acting, generation = (record.acting, record.generation) if record else (None, "?")
     where = f" at {other.address}" if other and other.address else ""

@@ -153,6 +153,12 @@ def test_an_operators_slot_delays_only_its_own_node_and_is_named():
     assert reason(with_slot(rest, "a", NOW_MS - 60_000), "budget_spent").is_urgent
 
 
+def test_a_node_that_is_broken_in_maintenance_has_a_way_out():
+    shown = with_slot(view(member("a", health=health()), member("b"), rollout=rollout()), "a")
+    remedy = reason(shown, "unhealthy_before").remedy
+    assert ("slot return a --unused" in remedy, remedy.startswith("wait")) == (True, False)
+
+
 def test_a_node_in_maintenance_uses_the_budget_but_is_no_canary():
     members = member("a", health=health()), *map(member, "bcd")
     shown = with_slot(view(*members, rollout=rollout(budget=3, canary=1)), "a")

@@ -258,7 +258,10 @@ def _unhealthy(
             elif member.id in failed_bystanders(snapshot):
                 blocker = reasons.unhealthy_beside(member, rollout)
             else:
-                blocker = reasons.unhealthy_before(member, member.health, is_last=is_last(member))
+                has_slot = member.id in names_in_maintenance(snapshot)
+                blocker = reasons.unhealthy_before(
+                    member, member.health, is_last=is_last(member), has_slot=has_slot
+                )
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)
             is_normal = is_sampling and _responds(member, liveness)

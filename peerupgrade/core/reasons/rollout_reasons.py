@@ -448,14 +448,19 @@ def not_back(member: Member) -> Blocker:
 @reason(
     "Wait: it is upgraded next. Or skip the node.", Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING
 )
-def unhealthy_before(member: Member, health: Health, *, is_last: bool = False) -> Blocker:
+def unhealthy_before(
+    member: Member, health: Health, *, is_last: bool = False, has_slot: bool = False
+) -> Blocker:
     """A program was unhealthy before its upgrade."""
-    skip = f"peerupgrade upgrade skip {member.id}"
-    action = f"wait: if it does not recover, it is upgraded before the others; or: {skip}"
-    if is_last:
-        action = f"fix it; or remove its label upgrade=last, so that it goes first; or: {skip}"
+    if has_slot:
+        action = f"fix it; or leave it to the rollout: peerupgrade slot return {member.id} --unused"
+    elif is_last:
+        action = "fix it; or remove its label upgrade=last, so that it goes first"
+    else:
+        action = "wait: if it does not recover, it is upgraded before the others"
+    action += f"; or: peerupgrade upgrade skip {member.id}"
     blocker = _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
-    return replace(blocker, advises_waiting=not is_last, offers=Offer.SKIP)
+    return replace(blocker, advises_waiting=not (is_last or has_slot), offers=Offer.SKIP)
 
 
 @reason(
