@@ -278,6 +278,11 @@ def test_a_long_reason_is_told_below_the_table_only(node, run):
     assert why in " ".join(below.split())
 
 
+def test_status_says_that_a_rollout_is_being_rolled_back(node, run):
+    knows(node, replace(ROLLOUT, rollback=True, cause="n1: 503"))
+    assert re.search(r"^rollback +n1: 503$", run("status")[1], re.MULTILINE)
+
+
 def test_a_failed_rollout_tells_its_error_once_and_points_to_it_once(node, run):
     why = "install_command './install --quiet' needs ./install, which is missing"
     paused = replace(ROLLOUT, pause=Hold("n2", f"n2: install failed: {why}", NOW_MS))

@@ -235,6 +235,8 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     yield from _upgrade_lines(cluster, "unfinished" if stopped_by(upgrade) else "in progress")
     if upgrade.rollout is not None:
         yield "rollout", f"{goal_text(upgrade.rollout)}: {short_progress(upgrade.rollout)}"
+        if upgrade.rollout.rollback:
+            yield "rollback", plain(upgrade.rollout.cause or "requested by an operator")
         if upgrade.rollout.pause is not None:
             pause = descriptions.hold_text(upgrade.rollout.pause, now_ms)
             yield "paused", without_errors(pause, upgrade.rollout, headline)
