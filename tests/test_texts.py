@@ -106,6 +106,7 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
     of_kernel = {
         "adapters/addresses.py",
         "agent/commands/descendants.py",
+        "agent/commands/process_groups.py",
         "agent/upgrading/reboots.py",
         "api/discovery.py",
     }
