@@ -13,7 +13,7 @@ from peerupgrade.api.concerns import stopped_by
 from peerupgrade.api.structs.conversion import StepProgress
 from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster
-from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.api.structs.upgrade import Rollout, Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.common import flag
@@ -208,6 +208,17 @@ def _milliseconds(duration_ms: float) -> str:
     return f"{duration_ms:,.1f} ms"
 
 
+def _rollout_lines(
+    rollout: Rollout, headline: str, now_ms: int | None
+) -> Iterator[tuple[str, str]]:
+    yield "rollout", f"{goal_text(rollout)}: {short_progress(rollout)}"
+    if rollout.rollback:
+        yield "rollback", plain(rollout.cause or "requested by an operator")
+    if rollout.pause is not None:
+        pause = descriptions.hold_text(rollout.pause, now_ms)
+        yield "paused", without_errors(pause, rollout, headline)
+
+
 def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator[tuple[str, str]]:
     now_ms = cluster.now_ms
     if cluster.live is False:
@@ -234,12 +245,7 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     yield "master", f"{master} (epoch {cluster.epoch})"
     yield from _upgrade_lines(cluster, "unfinished" if stopped_by(upgrade) else "in progress")
     if upgrade.rollout is not None:
-        yield "rollout", f"{goal_text(upgrade.rollout)}: {short_progress(upgrade.rollout)}"
-        if upgrade.rollout.rollback:
-            yield "rollback", plain(upgrade.rollout.cause or "requested by an operator")
-        if upgrade.rollout.pause is not None:
-            pause = descriptions.hold_text(upgrade.rollout.pause, now_ms)
-            yield "paused", without_errors(pause, upgrade.rollout, headline)
+        yield from _rollout_lines(upgrade.rollout, headline, now_ms)
     if cluster.hold is not None:
         yield "hold", descriptions.hold_text(cluster.hold, now_ms)
     for freeze in cluster.freezes:
