@@ -273,6 +273,17 @@ def test_a_rollback_goes_on_while_the_release_breaks_the_restored_nodes(another_
 # --- waiting --------------------------------------------------------------------------------------
 
 
+def test_an_abort_holds_the_version_if_the_last_node_may_return_with_the_release():
+    def hold(*others):
+        shown = view(brought("a"), *others, rollout=replace(rollout(), aborted=True))
+        return rollout_decision(shown, NOW_MS, ()).record.hold
+
+    silent = member("b", membership=AWAY, turn_progress=at())
+    assert "abort --rollback" in hold(silent).reason
+    assert hold(silent, member("c")) is None
+    assert hold(member("b", membership=AWAY)) is None
+
+
 def test_a_switch_is_pending_while_the_store_may_have_forgotten_a_turn():
     def is_pending(second, skipped=(), **changes):
         end = ended(skipped=skipped)

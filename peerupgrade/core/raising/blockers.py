@@ -35,6 +35,7 @@ from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_forme
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import holds_acting_version, is_in_doubt
 from peerupgrade.core.model.snapshot import (
+    FormedSnapshot,
     Snapshot,
     is_below_acting,
     is_formed,
@@ -74,6 +75,17 @@ def has_raise_ahead(snapshot: Snapshot) -> bool:
     """True if every member's installed version is newer than the acting version."""
     record, lowest = snapshot.record, lowest_installed(snapshot)
     return record is not None and bool(record.acting and lowest and lowest > record.acting)
+
+
+def may_have_raise_ahead(snapshot: FormedSnapshot) -> bool:
+    """True if every member has a newer version than the acting one, or may return with one.
+
+    The last report of a member that is away for its turn can be older than its installation.
+    """
+    return all(
+        member.installed > snapshot.record.acting or _is_away_for_turn(member)
+        for member in snapshot.members.values()
+    )
 
 
 def raise_blockers(

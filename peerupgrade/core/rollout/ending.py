@@ -12,7 +12,12 @@ from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
-from peerupgrade.core.raising.blockers import has_raise_ahead, has_settled, is_switch_refused
+from peerupgrade.core.raising.blockers import (
+    has_raise_ahead,
+    has_settled,
+    is_switch_refused,
+    may_have_raise_ahead,
+)
 from peerupgrade.core.rollout.decisions import changed, for_history
 from peerupgrade.core.rollout.members import (
     changed_members,
@@ -131,7 +136,7 @@ def _after_probation(
 def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     record = snapshot.record
     why_held = _reason_to_hold(snapshot, record, rollout)
-    if why_held and record.hold is None and has_raise_ahead(snapshot):  # mutant: R41 end
+    if why_held and record.hold is None:  # mutant: R41 end
         record = replace(record, hold=Hold(rollout.by, why_held, now_ms))
     end = EndedRollout.of(rollout, now_ms, all_left_out=_are_all_left_out(snapshot, rollout))
     skipped = f", without {for_history(rollout.skipped)}" if rollout.skipped else ""
@@ -141,25 +146,25 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     return Decision(DecisionKind.ROLLOUT_ENDED, replace(record, rollout=None, **last), how)
 
 
-def _reason_to_hold(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) -> str:
+def _reason_to_hold(snapshot: FormedSnapshot, record: FormedRecord, rollout: Rollout) -> str:
     """Return why the acting version must be kept from rising after a rollout ends; or "".
 
     An example is a rollout that was aborted after every node had got the new release.
     """
     match rollout.kind:
         case RolloutKind.DOWNGRADE:
-            if rollout.version >= record.acting:
+            if rollout.version >= record.acting and has_raise_ahead(snapshot):
                 # If a program refuses the older version, giving up means returning to the newer.
                 never = f"{rollout.title} has ended before any node had {rollout.version}"
                 return "" if is_switch_refused(snapshot) else never
-            return ""  # it has not lowered the acting version
+            return ""  # it has not lowered the acting version, or a node keeps that down
         case RolloutKind.UPGRADE:
             # A raise cannot be undone, and the abort has ended the checks and the bake time.
             is_aborted = rollout.phase is RolloutPhase.ABORTED  # mutant: R46 abort
-            if is_aborted and changed_members(snapshot, rollout):
+            if is_aborted and changed_members(snapshot, rollout) and may_have_raise_ahead(snapshot):
                 return (
-                    f"{rollout.title} was aborted after every node had got that release; to remove"
-                    " it instead: peerupgrade upgrade abort --rollback"
+                    f"{rollout.title} was aborted after it had reached every node; to remove"
+                    " that release instead: peerupgrade upgrade abort --rollback"
                 )
             return ""
         case RolloutKind.PREPARATION | RolloutKind.RESTART | RolloutKind.TASK:
