@@ -44,7 +44,9 @@ class Hosts(World):
                 end = partial(self._end_step, machine, order)
                 self.act_later(machine, self.rng.uniform(*_STEP_S), end)
             case effects.MeasureChecks():
-                errors = Sample(float(not self.programs.works(machine)))
+                # A program that has yet to start after a reboot has given no wrong answer.
+                runs = self.programs.process_on(machine) is not None
+                errors = Sample(float(runs and not self.programs.works(machine)))
                 samples = {check.name: errors for check in self.config.checks}
                 self.feed_later(machine, 0.0, inputs.ChecksMeasured(effect.call, samples))
             case _:

@@ -140,8 +140,10 @@ class ScenarioRun:
         assert rollout is not None
         is_too_late = self._record.acting != self.world.versions[OLD]
         is_unattended = scenario.strategy.on_unhealthy is OnUnhealthy.ALL and not is_too_late
-        # An old node that has just rebooted may have failed for that reason.
-        is_unclear = scenario.flaw is Flaw.BREAKS_OLD and scenario.mishap is Mishap.REBOOT
+        # An old node that has just rebooted may have failed for that reason, and an installation
+        # that was interrupted twice is not repeated again.
+        rebooted = scenario.mishap is Mishap.REBOOT
+        is_unclear = rebooted and scenario.flaw in (Flaw.BREAKS_OLD, Flaw.HALF_INSTALLED)
         needs_operator = scenario.flaw is Flaw.INSTALL_FAILS or is_unclear
         if (is_unattended or scenario.flaw.is_harmless) and not needs_operator:
             require(f"S49: the rollout needs an operator: {rollout.pause and rollout.pause.reason}")
