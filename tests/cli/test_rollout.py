@@ -545,7 +545,9 @@ def migrates(node, hook, pause=None):
     done = EndedRollout("4.12", V("2.0"), 1, 2)
     node.knows(
         record=replace(AT_2, data=V("1.0"), rollout_end=done, pause=pause),
-        members={"n1": replace(MEMBERS["n1"], steps={"migration": (V("2.0"),)})},
+        members={
+            "n1": replace(MEMBERS["n1"], operating=V("2.0"), steps={"migration": (V("2.0"),)})
+        },
         steps={hook.key: hook} if hook else {},
     )
     blockers = tuple(find_blockers(node.the_report.snapshot, NOW_MS))

@@ -120,6 +120,14 @@ def test_the_fix_for_an_aborted_release_begins_with_its_nodes():
     assert next_member(view(*members, rollout=fix, rollout_end=ended()), NOW_MS).id == "a"
 
 
+def test_the_fix_neither_waits_for_an_aborted_release_to_recover_nor_raises_to_it():
+    fix = {"rollout": rollout(id="3.20", version=V("2.1"), budget=2)}
+    fix["rollout_end"] = ended(aborted=True)
+    broken = brought("b", health=health(), health_since_ms=NOW_MS)
+    assert next_member(view(member("a"), broken, **fix), NOW_MS).id == "b"
+    assert is_raise_blocked(view(member("a", "2.1"), broken, **fix), NOW_MS)
+
+
 @pytest.mark.parametrize("aborted", [False, True])
 def test_a_second_rollout_judges_and_rolls_back_what_an_aborted_one_has_left(aborted):
     members = brought("a", health=health()), member("b")

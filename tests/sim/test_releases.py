@@ -24,7 +24,7 @@ def test_a_release_costs_no_more_than_the_budget(flaw, draws):
     assert coverage.exercised
 
 
-@pytest.mark.parametrize("seed", [137, 180, 183])
+@pytest.mark.parametrize("seed", [137, 180, 183, 20510, 22566])
 def test_a_raise_waits_for_a_node_whose_upgrade_the_store_had_lost(seed):
     rng, coverage = Random(seed), Coverage()
     ScenarioRun(draw_scenario(rng, mishap=Mishap.LOST_WRITES), rng, coverage).play()

@@ -200,7 +200,17 @@ def _has_forgotten_upgrade(snapshot: Snapshot, record: ClusterRecord) -> bool:
     ended = record.rollout_end
     if ended is None or record.rollout is not None or not ended.phase.goes_forward:
         return False
-    return not groups.names_where(snapshot, _is_away_for_turn).issubset(ended.skipped)
+    outdated = groups.names_where(snapshot, _is_outdated, record.acting)
+    return not outdated.issubset(ended.skipped)
+
+
+def _is_outdated(acting: Version | None, member: Member) -> bool:
+    """True if a member is away for its turn, or has reported back and has yet to switch."""
+    if _is_away_for_turn(member):
+        return True
+    if member.membership is MembershipState.AWAY or member.operating is None or acting is None:
+        return False
+    return member.operating < acting <= member.installed
 
 
 def _is_away_for_turn(member: Member) -> bool:
@@ -294,7 +304,7 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
     out, because its release may need the higher acting version in order to serve.
 
     An upgraded node whose health is in doubt is a blocker, too, because the rollout has yet to
-    decide whether it rolls back.
+    decide whether it rolls back. That includes a node that an aborted rollout has upgraded.
     """
     rollout = record.rollout
     if rollout is None or rollout.kind.keeps_versions:
@@ -303,9 +313,10 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
         member = snapshot.members.get(turn.node)
         if member is not None and member.membership is MembershipState.SERVING:
             yield not_judged(turn)
+    target = lowest_installed(snapshot) if has_raise_ahead(snapshot) else None
     for member in groups.members_where(snapshot, is_in_doubt):
         progress, serves = member.turn_progress, member.membership is MembershipState.SERVING
-        is_upgraded = progress is not None and progress.version == rollout.version
+        is_upgraded = progress is not None and progress.version in (rollout.version, target)
         is_left_alone = member.id in rollout.skipped_set or rollout.turn_of(member.id)
         # mutant: R46 doubt
         if serves and is_upgraded and not (is_left_alone or _has_unhealthy_program(member)):

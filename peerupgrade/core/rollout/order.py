@@ -23,6 +23,7 @@ from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failur
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
+    has_rejected_release,
     is_last,
     is_rolling_back,
     names_in_maintenance,
@@ -210,12 +211,15 @@ def _is_first(member: Member) -> bool:
     return is_broken(member) and not is_last(member)
 
 
-def _can_be_upgraded(record: ClusterRecord, member: Member, now_ms: int) -> bool:
+def _can_be_upgraded(record: RolloutRecord, member: Member, now_ms: int) -> bool:
     """True if a member's health allows its upgrade.
 
     Its program must be healthy, or have been unhealthy for so long that waiting is pointless. A
     member that cannot serve because its release is below the acting version may always be upgraded.
+    So may one with a rejected release, which nobody expects to recover.
     """
+    if has_rejected_release(record, member):
+        return True
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
     # mutant: health before
     return not is_in_doubt(member) or does_not_recover or is_below_acting(record, member)
