@@ -28,6 +28,7 @@ def test_pyright(tmp_path):
     }
     (tmp_path / "pyrightconfig.json").write_text(json.dumps(settings))
     (tmp_path / "program.py").write_text(PROGRAM.read_text())
+    (tmp_path / "app.py").write_text("from flask import Flask\napp = Flask(__name__)\n")
     for name, text in programs().items():
         if not any(word in text for word in _UNTYPED):
             (tmp_path / f"{name}.py").write_text(text)
