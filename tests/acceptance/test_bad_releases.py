@@ -95,7 +95,9 @@ class Service:
             yield
             for client in clients:
                 client.cancel()
-        assert (min(counts), await self.answers()) == (lowest, [then] * 3)
+        # A takeover that fails at once can be over between two counts.
+        assert min(counts) >= lowest if self.takes_over else min(counts) == lowest
+        assert await self.answers() == [then] * 3
 
     async def begin(self, version, *words):
         async def all_are_healthy():
