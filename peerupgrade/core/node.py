@@ -61,6 +61,7 @@ from peerupgrade.core.messages.inputs import (
     Persisted,
     PersistFailed,
     Probed,
+    ProcessSeen,
     ProgramChanged,
     Resign,
     SetAway,
@@ -306,6 +307,7 @@ class NodeCore:
         | TurnStepWaits
         | Probed
         | ProgramChanged
+        | ProcessSeen
         | ChecksMeasured,
     ) -> list[Effect]:
         match event:
@@ -327,7 +329,7 @@ class NodeCore:
                 return self.node_upgrade.step_ended(now, order, outcome, note)
             case TurnStepWaits(order, reason):
                 return self.node_upgrade.step_waits(order, reason)
-            case Probed() | ProgramChanged():
+            case Probed() | ProgramChanged() | ProcessSeen():
                 return self.prober.handle(now, event)
             case ChecksMeasured(call, samples):
                 return self.judgement.measured(now, call, samples)

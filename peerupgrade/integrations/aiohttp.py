@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Container
 from contextlib import AsyncExitStack
+from http import HTTPStatus
+from typing import Any, cast
 
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
@@ -16,6 +18,7 @@ from aiohttp.typedefs import Handler
 from peerupgrade.errors import SuspendedError
 from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.answers import SERVER_ERROR, Answers
 
 NODE = web.AppKey("peerupgrade", Node)
 _POLL_S = 0.01
@@ -69,7 +72,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         if operation is None:
             return await _guarded(node, name, request, handler)
         try:
-            return await handler(request)
+            return await _counted(internals.answers, request, handler)
         finally:
             guards.end(operation)
 
@@ -92,7 +95,23 @@ async def _guarded(
             await stack.enter_async_context(node.guard(name))
         except SuspendedError as error:
             raise web.HTTPServiceUnavailable(headers={"Retry-After": "1"}) from error
-        return await handler(request)
+        return await _counted(internals_of(node).answers, request, handler)
+
+
+async def _counted(answers: Answers, request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Handle a request, and count its answer for the bake time."""
+    try:
+        response: Any = await handler(request)
+    except web.HTTPException as error:
+        answers.count(error.status)
+        raise
+    except Exception:
+        if request.transport is not None:  # otherwise the client has gone, as from a stream
+            answers.count(SERVER_ERROR)
+        raise
+    # An outer middleware may turn another value into a response.
+    answers.count(response.status if isinstance(response, web.StreamResponse) else HTTPStatus.OK)
+    return cast("web.StreamResponse", response)
 
 
 def _prefix(request: web.Request, app: web.Application) -> str:

@@ -91,7 +91,7 @@ class Schema:
                 )
                 register(database.hook(database.contract, contractions))
         internals_of(node).before_start.append(database.fill_columns)
-        node.on_acting(database.switch)
+        internals_of(node).application.switches.on_acting(database.switch, is_internal=True)
         internals_of(node).application.databases.append(database)
 
     def backfill(

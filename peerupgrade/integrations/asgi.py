@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Container, MutableMapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from typing import Any, TypeAlias
 
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.answers import SERVER_ERROR
 
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]
@@ -55,7 +56,7 @@ class NodeMiddleware:
     async def __call__(self, scope: Message, receive: Receive, send: Send) -> None:
         """Handle one ASGI connection, or the application's lifespan events."""
         scope["peerupgrade"] = self._node
-        if scope["type"] == "lifespan" and not self._node.is_running:
+        if scope["type"] == "lifespan":
             self._has_lifespan = True
             try:
                 await _Lifespan(self._node, receive, send).run(self._app, scope)
@@ -74,9 +75,27 @@ class NodeMiddleware:
             await self._guarded(name, scope, receive, send)
             return
         try:
-            await self._app(scope, receive, send)
+            await self._counted(scope, receive, send)
         finally:
             guards.end(operation)
+
+    async def _counted(self, scope: Message, receive: Receive, send: Send) -> None:
+        """Handle a request, and count its answer for the bake time."""
+        answers, has_answered = self._internals.answers, False
+
+        async def send_counted(message: Message) -> None:
+            nonlocal has_answered
+            if message["type"] == "http.response.start":
+                has_answered = True
+                answers.count(message["status"])
+            await send(message)
+
+        try:
+            await self._app(scope, receive, send_counted)
+        except Exception:
+            if not has_answered:
+                answers.count(SERVER_ERROR)
+            raise
 
     def _is_unguarded(self, scope: Message) -> bool:
         return scope["path"] in self._unguarded or _route(scope) in self._unguarded
@@ -141,7 +160,7 @@ class NodeMiddleware:
             except SuspendedError:
                 await _send_unavailable(send)
             else:
-                await self._app(scope, receive, send)
+                await self._counted(scope, receive, send)
 
 
 def _route(scope: Message) -> str:
@@ -160,7 +179,8 @@ async def _send_unavailable(send: Send) -> None:
 class _Lifespan:
     """Handles the ASGI lifespan events: starts the node before the application, stops it after.
 
-    The application itself need not support these events.
+    The application itself need not support these events. A node that runs already is left running,
+    but its cluster still learns how the startup and the process end.
     """
 
     def __init__(self, node: Node, receive: Receive, send: Send) -> None:
@@ -169,13 +189,16 @@ class _Lifespan:
         self._send = send
         self._startup: Message | None = None
         self._has_answered = False
+        self._runs_node = not node.is_running
 
     async def run(self, app: Application, scope: Message) -> None:
         """Start the node, run the application, and stop the node."""
         self._startup = await self._receive()
         self._node.expect_startup()  # mutant: ASGI startup
         try:
-            async with running_reachable(self._node):
+            # A forked worker needs a node of its own to report its startup.
+            internals_of(self._node).process.prepare(needs_store=True)
+            async with running_reachable(self._node) if self._runs_node else nullcontext():
                 await self._run_application(app, scope)
         except PeerUpgradeError as error:
             if not self._has_answered:
@@ -215,6 +238,8 @@ class _Lifespan:
         self._has_answered = True
         if message["type"] == "lifespan.startup.complete":
             self._node.startup_done()
-        else:
+        elif self._runs_node:
             await self._node.stop()
+        else:  # uvicorn ends by repeating its SIGTERM, without running exit handlers
+            await internals_of(self._node).process.announce_end()
         await self._send(message)

@@ -50,6 +50,7 @@ def _guarded_sync(node: Node, unguarded: Container[str], get_response: Any) -> A
                     stack.enter_context(node.guard_sync(f"{request.method} {request.path}"))
                 except SuspendedError as error:
                     return _unavailable(node, error)
+                return _counted(node, get_response(request))
             return get_response(request)
 
     return respond
@@ -63,9 +64,16 @@ def _guarded_async(node: Node, unguarded: Container[str], get_response: Any) -> 
                     await stack.enter_async_context(node.guard(f"{request.method} {request.path}"))
                 except SuspendedError as error:
                     return _unavailable(node, error)
+                return _counted(node, await get_response(request))
             return await get_response(request)
 
     return respond
+
+
+def _counted(node: Node, response: Any) -> Any:
+    """Count an answer for the bake time. Django has already turned exceptions into answers."""
+    internals_of(node).answers.count(response.status_code)
+    return response
 
 
 def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:

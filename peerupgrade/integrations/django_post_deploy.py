@@ -6,7 +6,7 @@ release which still needs the old schema is gone:
 - The raise to the `release` that a migration names. A hook then runs it, together with the earlier
   post-deploy migrations that it depends on, because every member has had those at least as long.
 - A whole bake time in which all members have had the same post-deploy migrations
-  (`core/data/contractions.py`). This covers a migration that names no release, and one for which
+  (`core/raising/contractions.py`). This covers a migration that names no release, and one for which
   no hook is due, as at the adoption or on a new store.
 
 Only a raise makes the cluster refuse the old release. So each start also checks that the database
@@ -24,8 +24,8 @@ from hashlib import blake2b
 from django.db import Error as DatabaseError
 from msgspec.structs import replace
 
-from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.contractions import Clearance, Wait
 from peerupgrade.errors import DataError, RefusedError, VersionError
 from peerupgrade.integrations import django_schema as schema
 from peerupgrade.integrations.django_schema import Migration, in_database_thread
@@ -90,7 +90,7 @@ class PostDeploy:
     async def catch_up(self, clearance: Clearance) -> Wait | None:
         """Run the due migrations that no hook will run, once the cluster allows it."""
         pending = await in_database_thread(schema.pending, self._alias)
-        installed = self._node.status().installed
+        installed = internals_of(self._node).membership.config.installed
         due, waits = [], []
         for migration in pending:
             release = self._release(migration)
@@ -118,8 +118,7 @@ class PostDeploy:
 
     async def _run_release(self, version: Version) -> Wait | None:
         pending = await in_database_thread(schema.pending, self._alias)
-        lookout = Lookout(self.name, self.fingerprint)
-        clearance = await read_clearance(internals_of(self._node).started, lookout)
+        clearance = await read_clearance(internals_of(self._node).started, self)
 
         def is_proved(migration: Migration) -> bool:
             if (release := self._release(migration)) is None:
@@ -133,8 +132,7 @@ class PostDeploy:
         ]
         # The raise takes the place of the time. But a release with this version may lack a
         # migration that was added to the version later.
-        doubt = clearance.doubt
-        return await self._run(due, None if doubt and doubt.until_ms else doubt)
+        return await self._run(due, clearance.doubt if clearance.is_divided else None)
 
     async def _run(self, due: Sequence[Migration], hindrance: Wait | None) -> Wait | None:
         """Apply all the migrations, or return why they wait. Mistakes are reported first."""

@@ -40,6 +40,7 @@ class Internals:
         self.before_start = declared.before_start
         self.after_start = declared.after_start
         self.after_input = declared.after_input
+        self.answers = declared.answers
         self.process = process
         self._declared = declared
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from msgspec.structs import replace
 
+from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
@@ -27,6 +28,7 @@ from peerupgrade.core.membership.serving import (
 )
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.member import StartupNeed
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
@@ -136,7 +138,7 @@ class Node(OldNode):
         trace: TracebackType | None,
     ) -> None:
         """Stop the node."""
-        self._process.run.has_crashed |= isinstance(error, Exception)
+        self._process.run.has_crashed |= is_failure(error)
         await self.stop()
 
     async def start(self) -> None:
@@ -153,23 +155,22 @@ class Node(OldNode):
     def expect_startup(self) -> None:
         """Keep the acting version from rising until the application has finished starting.
 
-        This lasts from the node's next `start` until `startup_done` is called, within the limits
-        described there. A release that fails meanwhile does not lock the previous one out. The node
-        can already be used. The program's health checks must also pass before the acting version
-        rises. The integrations call this method for you.
+        This lasts until `startup_done` is called or the node stops. Call it before the node starts
+        if you can. A release that fails meanwhile does not lock the previous one out. The node can
+        already be used. The program's health checks must also pass before the acting version rises.
+        The integrations call this method for you.
         """
-        self._declared.expects_startup = True
+        self._declared.startup.begin()
+        self._process.startup_changed()
 
     def startup_done(self) -> None:
         """Report that the application has started, so that the acting version may rise again.
 
-        After a call of `expect_startup`, the node holds the acting version back until this report,
-        or until the application calls `wait_settled` or `wait_migrated`. Once no older member is
-        left, it does so only for the first 20 seconds of the startup.
+        Until then, the version rises only for a startup that calls `wait_settled`, or that seems to
+        wait for it after 20 seconds. Migrations run only for one that calls `wait_migrated`.
         """
-        if (startup := self._process.run.startup) is not None:
-            startup.has_succeeded = True
-            startup.end()
+        self._declared.startup.succeed()
+        self._process.startup_changed()
 
     def start_in_thread(self) -> None:
         """Start the node in a background thread, and wait until it may serve.
@@ -344,6 +345,7 @@ class Node(OldNode):
         """
         if (standalone := self._without_run) is not None:
             return standalone.status(self._declared.config.id)
+        self._declared.startup.has_asked = True
         started, standalone = self._process.started(), self._declared.standalone
         status = node_status(started.core, started.ports.clock.now_s())
         if standalone is not None and standalone.pinned is not None:
@@ -434,7 +436,9 @@ class Node(OldNode):
         def is_migrated(record: ClusterRecord) -> bool:
             return record.data is not None and record.data >= wanted
 
-        await self._wait_record(wanted, is_migrated, f"all data is migrated to {wanted}", timeout_s)
+        await self._wait_record(
+            wanted, is_migrated, f"all data is migrated to {wanted}", timeout_s, for_data=True
+        )
 
     async def _wait_record(
         self,
@@ -442,13 +446,17 @@ class Node(OldNode):
         reached: Callable[[ClusterRecord], bool],
         goal: str,
         timeout_s: float | None,
+        *,
+        for_data: bool = False,
     ) -> None:
         if (standalone := self._without_run) is not None and wanted <= standalone.installed:
             return
         started = self._process.started()
-        record, startup = started.core.membership.record, self._process.run.startup
-        if startup is not None and (record is None or not reached(record)):
-            startup.end()  # or the startup would wait for itself
+        record, startup = started.core.membership.record, self._declared.startup
+        if startup.is_pending and (record is None or not reached(record)):
+            startup.need = StartupNeed.RAISE  # or the startup would wait for itself
+            startup.awaits_migrations |= for_data
+            self._process.startup_changed()
         await started.inside(started.conditions.wait_record(reached, goal, timeout_s))
 
     async def wait_ended(self) -> BaseException:

@@ -43,10 +43,12 @@ _LOCKS = {
 _WRITE_NAMES: dict[type, str] = {kind: kind.__name__.lower() for kind in _WRITES} | {
     requests.MoveDocuments: "moverecords"
 }
+# The programs of the simulations with crash points have neither databases nor startups.
+_NEVER_ARMED = (DecisionKind.BAKE_WATCHED, DecisionKind.STARTED)
 DEEDS = (
     *_LOCAL.values(),
     *_WRITE_NAMES.values(),
-    *(f"commit {kind}" for kind in DecisionKind),
+    *(f"commit {kind}" for kind in DecisionKind if kind not in _NEVER_ARMED),
     *_LOCKS.values(),
 )
 CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "after"))

@@ -10,6 +10,7 @@ from peerupgrade.core.membership.health import STEADY_S
 from peerupgrade.core.model.service import is_drained
 from peerupgrade.sim.checks.checker import Checker
 from peerupgrade.sim.checks.judging import ViolationError
+from peerupgrade.sim.deploys import Deploys
 from peerupgrade.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.sim.remedies import current_blockers, help_out
 from peerupgrade.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
@@ -21,6 +22,7 @@ HEAL_S = 60.0
 _ANONYMOUS_S = 20.0  # up to three raises wait for witnesses (R63)
 _ALONE_S = 8.0  # before operators help
 _HELP_EVERY_S = 4.0
+_DEPLOYS_EVERY = 3  # seeds
 
 
 @dataclass(slots=True)
@@ -87,6 +89,7 @@ def run_seed(
     director = Director(world, plan)
     rng = child(seed, "release")
     release = ScenarioRun(draw_scenario(rng), rng, checker.coverage, tracing=tracing)
+    deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
     outcome = SeedResult(seed)
     try:
         director.play()
@@ -94,6 +97,8 @@ def run_seed(
         way_back.check(config, child(seed, "way back"))
         if not outcome.problem:
             release.play()
+        if not outcome.problem and seed % _DEPLOYS_EVERY == 0:
+            deploys.play()
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
@@ -103,8 +108,8 @@ def run_seed(
     outcome.raises = checker.raises
     outcome.fired, outcome.sprung = director.fired, world.sprung
     outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
-    outcome.trace = world.trace + release.world.trace
-    outcome.story = world.story + release.world.story
+    outcome.trace = world.trace + release.world.trace + deploys.world.trace
+    outcome.story = world.story + release.world.story + deploys.world.story
     states = [store.state for store in (world.store, *world.partitions)]
     state = repr((*states, world.agenda.now_s, world.rng.random()))
     everything = "\n".join([*world.trace, state])

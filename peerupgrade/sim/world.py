@@ -122,7 +122,7 @@ class World(Kernel):
         if not self.config.checks_in or machine.place in self.config.older:
             config = replace(config, check_in_s=0.0)
         machine.node = NodeCore(
-            config,
+            self.configured(config),
             MastershipConfig(1 + len(self.locks), self.config.ttl_s),
             machine.disk,
             Random(self.rng.getrandbits(64)),
@@ -140,6 +140,10 @@ class World(Kernel):
             self.application.begin(machine)
         self.feed(machine, inputs.Start())
         self.network.subscribe(machine, members=False)
+
+    def configured(self, config: NodeConfig) -> NodeConfig:
+        """Return the configuration of a starting node. A scenario may adjust it."""
+        return config
 
     def _replace_container(self, machine: Machine) -> None:
         """Give a machine a new name and an empty disk, as when its container is replaced."""

@@ -15,8 +15,8 @@ import time
 from collections.abc import Awaitable, Callable
 from itertools import product, takewhile
 
-from peerupgrade.core.data.contractions import HAS_DELAY
 from peerupgrade.core.model.member import Member
+from peerupgrade.core.raising.contractions import HAS_DELAY
 from peerupgrade.core.reasons.member_reasons import contraction_due, contraction_stuck
 from peerupgrade.upgradetest.plan import Plan
 from peerupgrade.upgradetest.releases import private_databases

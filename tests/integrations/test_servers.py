@@ -138,11 +138,12 @@ class Running:
 
 
 @asynccontextmanager
-async def run(server, home, store, broker):
+async def run(server, home, store, broker, times=TIMES, conduct="healthy"):
     shutil.copytree(Path(__file__).parents[1] / "examples/servers", home)
     for name in ("django_wsgi", "celery_app"):
         (home / f"{name}.py").write_text(programs()[name])
-    variables = {f"PEERUPGRADE_{name.upper()}": str(value) for name, value in TIMES.items()}
+    variables = {f"PEERUPGRADE_{name.upper()}": str(value) for name, value in times.items()}
+    variables["CONDUCT"] = conduct
     variables |= {"PEERUPGRADE_STORE": store, "REDIS_URL": broker, "HOME": str(home)}
     port = free_port()
     program, *words = (

@@ -77,8 +77,9 @@ async def end_bake(*, reason: NotedReason = "", by: By = None, target: Target = 
     comes from the setting bake_s or from a rollout's --bake, whichever is longer. `peerupgrade
     status` shows how much is left.
 
-    The command ends it for every change that all nodes have, and for an update of peerupgrade
-    itself. Afterwards, the previous release can no longer be deployed.
+    The command ends it for every change that all nodes have, for columns that wait to be dropped,
+    and for an update of peerupgrade itself. It overrules crashes and failed requests.
+    Afterwards, the previous release can no longer be deployed.
 
     Examples:
         peerupgrade bake end --reason "the release is fine"

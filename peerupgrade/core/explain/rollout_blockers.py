@@ -24,8 +24,10 @@ from peerupgrade.core.model.snapshot import (
     is_below_acting,
 )
 from peerupgrade.core.raising.probation import probation_ends_at_ms
+from peerupgrade.core.raising.undisturbed import failing_requests
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
+from peerupgrade.core.reasons.cluster_reasons import requests_fail
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import (
     down_and_budget,
@@ -97,7 +99,9 @@ def rollout_blockers(
             yield from _unhealthy(snapshot, rollout, liveness)
         yield from _unreachable_after(snapshot, rollout, liveness)
         bake = None if left else running_bake(snapshot)
-        if bake is not None and bake is not record.bake and now_ms < bake.ends_at_ms:
+        if bake is not None and (failing := failing_requests(snapshot, rollout.skipped_set)):
+            yield requests_fail(record, rollout.version, failing)
+        elif bake is not None and bake is not record.bake and now_ms < bake.ends_at_ms:
             yield reasons.baking(rollout, bake.ends_at_ms, now_ms)  # else `bake_time` explains it
         until_ms = probation_ends_at_ms(record)
         if record.probation is not None and until_ms:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
-from peerupgrade.core.model.snapshot import Snapshot, has_rollout
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
 from peerupgrade.core.raising.bake import bake_deadlines_ms
 from peerupgrade.core.raising.probation import probation_ends_at_ms
+from peerupgrade.core.raising.schema_bake import schema_deadlines_ms
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import failed_after_upgrade
@@ -35,6 +36,8 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     if record is not None:
         moments += bake_deadlines_ms(snapshot, record, since_ms)
         moments += [freeze.ends_at_ms for freeze in record.freezes]
+    if is_formed(snapshot):
+        moments += schema_deadlines_ms(snapshot)
     if has_rollout(snapshot):
         record = snapshot.record
         moments += [may_begin_at_ms(record, record.rollout, now_ms), bakes_until_ms(snapshot)]

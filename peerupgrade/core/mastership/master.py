@@ -93,6 +93,7 @@ _ANSWERS_S = 0.1  # after this time, the master decides although answers are mis
 # only right after it has read the store's clock, because its own clock may drift or jump.
 _TIMED = (
     DecisionKind.BAKE_BEGAN,
+    DecisionKind.BAKE_WATCHED,
     DecisionKind.BAKED,
     DecisionKind.PROBATION,
     DecisionKind.PROBATION_PASSED,

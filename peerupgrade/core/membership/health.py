@@ -30,7 +30,7 @@ from msgspec import Struct
 from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, Emit, RunProbes, Timer
-from peerupgrade.core.messages.inputs import Probed, ProgramChanged, ProgramState
+from peerupgrade.core.messages.inputs import Probed, ProcessSeen, ProgramChanged, ProgramState
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState
@@ -141,13 +141,16 @@ class Prober:
         self.membership.health = self._current_health(self.membership.now_s)
         return self.send_probe() if self.probing is not None else []
 
-    def handle(self, now: float, event: Probed | ProgramChanged) -> list[Effect]:
+    def handle(self, now: float, event: Probed | ProgramChanged | ProcessSeen) -> list[Effect]:
         """Update the program's health after a health probe, or after it started or stopped."""
         match event:
             case Probed(call, error):
                 return self.probe_answered(now, call, error)
             case ProgramChanged(state, detail):
                 return self.program_changed(now, state, detail)
+            case ProcessSeen(report):
+                self.membership.process = report
+                return Follower(self.membership).request_next(now)
 
     # --- probes -----------------------------------------------------------------------------------
 
@@ -225,6 +228,9 @@ class Prober:
                 self.restarts += 1
             case ProgramState.STOPPED:
                 self._last_exit, self.exits = "", 0
+            case ProgramState.STARTING:
+                self.supervision = Supervision(healthy_after_s=0.0)
+                self.membership.health = self.membership.health or Health(HealthState.HEALTHY)
             case ProgramState.STARTED:
                 self._runs_since_s = now
         return self._check_program(now)

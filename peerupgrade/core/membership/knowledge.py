@@ -43,7 +43,7 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
-from peerupgrade.core.model.member import Health, MembershipState
+from peerupgrade.core.model.member import NOTHING_SEEN, Health, MembershipState, ProcessReport
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
@@ -85,6 +85,7 @@ class Membership:
     uncontracted: str = ""  # why a due contraction has not run
     health: Health | None = None  # None if this node's program is not monitored
     preparation: TurnProgress | None = None  # its latest prepare step since it started
+    process: ProcessReport = NOTHING_SEEN
     epoch_seen: int = 0  # the highest epoch that this node knows
     store_failure: str = ""  # why the last request failed
     store_failed_s: float | None = None  # since when requests have failed
@@ -322,6 +323,7 @@ class Membership:
             self.epoch_seen,
             self.switch,
             self.now_s,
+            self.process,
         )
 
     @property

@@ -31,7 +31,13 @@ from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Admitted, View
 from peerupgrade.core.messages.requests import Admit, Attach, Init, Leave, Report, Request
 from peerupgrade.core.model.chance import Rng
-from peerupgrade.core.model.member import Health, Member, MembershipState
+from peerupgrade.core.model.member import (
+    NOTHING_SEEN,
+    Health,
+    Member,
+    MembershipState,
+    ProcessReport,
+)
 from peerupgrade.core.model.record import ClusterRecord, is_ahead
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
@@ -67,6 +73,7 @@ class NodeFacts(Struct, frozen=True):
     epoch: int
     switch: OperatingState
     now_s: float
+    process: ProcessReport = NOTHING_SEEN
 
 
 class Wait(Struct, frozen=True):
@@ -159,7 +166,12 @@ class Registration:
         if is_new or not was_serving or not serves:
             acknowledged = reply.acknowledged_revision
             self.reported = Reported(reply.membership, acknowledged_revision=acknowledged)
-        self.reported = replace(self.reported, installed=request.installed, lowest=request.lowest)
+        self.reported = replace(
+            self.reported,
+            installed=request.installed,
+            lowest=request.lowest,
+            process=request.process,
+        )
         return is_new
 
     def attached(self, member: Member, view: View) -> bool:
@@ -233,7 +245,9 @@ class Registration:
             if record_mark(view) != self.refused_at:
                 if not self.registered:
                     self.renew = False  # an admission confirms as much as a report
-                return make_admission(facts.config, facts.saved, number, facts.health)
+                return make_admission(
+                    facts.config, facts.saved, number, facts.health, facts.process
+                )
             return self._report(facts, record, number) if admitted else None
         return self._report(facts, record, number)
 
@@ -291,6 +305,7 @@ class Registration:
             turn_progress=facts.saved.turn_progress,
             health=facts.health,
             preparation=facts.preparation,
+            process=facts.process,
         )
         member_state = self.member_state if serves else MembershipState.STANDBY
         return make_member(facts.config, facts.saved, number, member_state, due)
@@ -321,6 +336,7 @@ class Registration:
             facts.health,
             facts.preparation,
             reported.delays_ms,
+            facts.process,
         )
         if saved is None:
             return due

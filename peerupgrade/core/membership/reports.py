@@ -11,10 +11,12 @@ from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.requests import Admit, Report
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import (
+    NOTHING_SEEN,
     Health,
     HealthState,
     Member,
     MembershipState,
+    ProcessReport,
     is_healthy,
 )
 from peerupgrade.core.model.notes import BAKE_NOTE
@@ -41,6 +43,7 @@ class Reported(Struct, frozen=True):
     health: Health | None = None
     preparation: TurnProgress | None = None
     delays_ms: tuple[int, int] = (0, 0)
+    process: ProcessReport = NOTHING_SEEN
 
     @classmethod
     def of(cls, row: Member | Report) -> Reported:
@@ -57,6 +60,7 @@ class Reported(Struct, frozen=True):
             row.health,
             row.preparation,
             row.delays_ms,
+            row.process,
         )
 
 
@@ -126,6 +130,7 @@ def make_report(
         health=due.health,
         preparation=due.preparation,
         delays_ms=due.delays_ms,
+        process=due.process,
     )
 
 
@@ -156,7 +161,11 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
 
 
 def make_admission(
-    config: NodeConfig, saved: PersistedState, number: int, health: Health | None
+    config: NodeConfig,
+    saved: PersistedState,
+    number: int,
+    health: Health | None,
+    process: ProcessReport,
 ) -> Admit:
     """Build the request with which a node asks to join the cluster.
 
@@ -172,6 +181,7 @@ def make_admission(
         number=number,
         scheme=config.scheme,
         health=health if health is not None and health.required else None,
+        process=process,
     )
 
 
@@ -199,5 +209,6 @@ def make_member(
         turn_progress=due.turn_progress,
         health=due.health,
         preparation=due.preparation,
+        process=due.process,
         number=number,
     )

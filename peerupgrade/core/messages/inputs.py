@@ -21,6 +21,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Conversion
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.hooks import Job
+from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.versions import Version
 
 
@@ -232,6 +233,7 @@ class ProgramState(StrEnum):
     RESTARTED = "restarted"  # by another tool, and it answers again
     DRAINED = "drained"  # for a planned stop of its agent, not by a rollout
     UNDRAINED = "undrained"
+    STARTING = "starting"  # the application of an embedded node has begun its startup
 
 
 class ProgramChanged(Struct, frozen=True):
@@ -239,6 +241,12 @@ class ProgramChanged(Struct, frozen=True):
 
     state: ProgramState
     detail: str = ""
+
+
+class ProcessSeen(Struct, frozen=True):
+    """An embedded node has something new to report about its own process."""
+
+    report: ProcessReport
 
 
 class Start(Struct, frozen=True):
@@ -308,6 +316,7 @@ Input: TypeAlias = (
     | Probed
     | ChecksMeasured
     | ProgramChanged
+    | ProcessSeen
     | Start
     | InstalledChanged
     | DetailsChanged

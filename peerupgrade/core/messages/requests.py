@@ -15,8 +15,21 @@ from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.levels import LOWEST_LEVEL
-from peerupgrade.core.model.member import Health, Member, MembershipState
-from peerupgrade.core.model.record import Bake, ClusterRecord, Downgrade, LevelBake, Repartition
+from peerupgrade.core.model.member import (
+    NOTHING_SEEN,
+    Health,
+    Member,
+    MembershipState,
+    ProcessReport,
+)
+from peerupgrade.core.model.record import (
+    Bake,
+    ClusterRecord,
+    Downgrade,
+    LevelBake,
+    Repartition,
+    SchemaBake,
+)
 from peerupgrade.core.model.rollout import Rollout, TurnProgress
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
@@ -112,6 +125,7 @@ class Admit(Struct, frozen=True):
     health: Health | None = None  # so that no raise begins before its first report (R33)
     observes: bool = False
     listed: Version | None = None  # as for `Member`
+    process: ProcessReport = NOTHING_SEEN
 
 
 class Report(Struct, frozen=True):
@@ -137,6 +151,7 @@ class Report(Struct, frozen=True):
     health: Health | None = None
     preparation: TurnProgress | None = None
     delays_ms: tuple[int, int] = (0, 0)  # as for `Member`
+    process: ProcessReport = NOTHING_SEEN
 
 
 class Leave(Struct, frozen=True):
@@ -256,6 +271,7 @@ class SetBake(Struct, frozen=True):
     reason: str
     rollout: Rollout | None = None  # the rollout in progress, without a bake time of its own
     level_bake: LevelBake | None = None
+    schema_bakes: tuple[SchemaBake, ...] = ()
 
 
 class SetRepartition(Struct, frozen=True):

@@ -60,6 +60,33 @@ class Health(Struct, frozen=True):
         return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
 
 
+class StartupNeed(StrEnum):
+    """How far an upgrade may go for an application that is still in its startup (R68)."""
+
+    HOOKS = "hooks"  # the `before` hooks may run
+    RAISE = "raise"  # the acting version may rise, too
+
+
+class ProcessReport(Struct, frozen=True, omit_defaults=True):
+    """What an embedded node has seen of its own process, for the verdict on its release.
+
+    Attributes:
+        failed, answered: How many of its latest requests have failed, and of how many. Both are 0
+            unless most of them have (R69).
+        may_vanish: Whether the process is expected to end without stopping its node, so that this
+            is no crash.
+        startup_need: Is set while the application is starting, but may be waiting for the upgrade.
+    """
+
+    failed: int = 0
+    answered: int = 0
+    may_vanish: bool = False
+    startup_need: StartupNeed | None = None
+
+
+NOTHING_SEEN = ProcessReport()
+
+
 class Member(Struct, frozen=True):
     """One registered node as the store knows it.
 
@@ -118,6 +145,7 @@ class Member(Struct, frozen=True):
     has_woken: Annotated[bool, levels.ANY] = False
     observes: Annotated[bool, levels.ANY] = False  # whether it is an observer (R54)
     listed: Annotated[Version | None, levels.ANY] = None  # the end of its list of versions (R60)
+    process: Annotated[ProcessReport, levels.ANY] = NOTHING_SEEN
 
     @property
     def seen_at_ms(self) -> int:
@@ -186,6 +214,8 @@ def crash_of(member: Member, now_ms: int) -> Crash | None:
     """Describe the sudden end of a member; None if it says nothing about its release (R58)."""
     # mutant: R58 frozen
     if not member.bake_ms or member.has_woken or member.membership is not MembershipState.SERVING:
+        return None
+    if member.process.may_vanish:  # mutant: R58 orderly
         return None
     at_ms = member.lease_until_ms if member.has_lease_ended(now_ms) else now_ms
     return Crash(member.id, member.installed, member.joined_at_ms, member.seen_at_ms, at_ms)

@@ -130,6 +130,23 @@ class LevelBake(Struct, frozen=True):
     is_over: bool = False
 
 
+class SchemaBake(Struct, frozen=True):
+    """The bake time of the contractions of one database; see `core/raising/schema_bake.py`.
+
+    Attributes:
+        schema: The announcement of the database and its contractions, which all members share.
+        renewed_at_ms: When a master has last confirmed that it watches the members.
+        ended_at_ms: When an operator has ended the bake time; 0 if none has.
+        setback: Why it has last started over; "" if it has not.
+    """
+
+    schema: str
+    began_at_ms: int
+    renewed_at_ms: int
+    ended_at_ms: int = 0
+    setback: str = ""
+
+
 class Repartition(Struct, frozen=True):
     """A change of the number of partitions of the shared data, while it is in progress.
 
@@ -204,6 +221,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     exclusion: tuple[int, int] = (0, 0)
     bake: Annotated[Bake | None, levels.BAKE_TIME] = None
     level_bake: Annotated[LevelBake | None, levels.ANY] = None
+    schema_bakes: Annotated[tuple[SchemaBake, ...], levels.ANY] = ()
 
     @property
     def era(self) -> int:

@@ -24,7 +24,7 @@ from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress, TurnState
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
-from peerupgrade.core.raising.bake import bake_ms
+from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.rollout import budget, stages
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import pending_members

@@ -9,7 +9,7 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.bake import bake_ms
+from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.refusals import ephemeral_text
 
 

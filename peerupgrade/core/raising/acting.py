@@ -73,6 +73,8 @@ from peerupgrade.core.raising.probation import (
     withdrawal_blockers,
 )
 from peerupgrade.core.raising.repartition import close_writes, may_close_writes, open_layout
+from peerupgrade.core.raising.schema_bake import due_schema_bakes
+from peerupgrade.core.raising.startups import has_startup_succeeded, pause_at_raise
 from peerupgrade.wording.described import Described
 
 
@@ -86,10 +88,11 @@ class DecisionKind(Described):
     WITHDRAWN = "upgrade withdrawn", "No member has the newer version any longer."
     BAKE_BEGAN = (
         "bake began",
-        "All members have the next version or protocol level, and its bake time runs.",
+        "All members have the next version, protocol level or contraction, and its bake time runs.",
     )
+    BAKE_WATCHED = "bake watched", "The master has checked the bake time of contractions."
     BAKED = "baked", "The bake time is over; the version or the level will rise."
-    BAKE_VOID = "bake void", "An older release has joined, or a program is unhealthy."
+    BAKE_VOID = "bake void", "An older release has joined, or a program does not work."
     FLOOR = "floor", "Older nodes are no longer admitted, because the acting version will rise."
     FLOOR_WITHDRAWN = "floor withdrawn", "The raise was given up, for example because of a hold."
     PROBATION = (
@@ -104,6 +107,7 @@ class DecisionKind(Described):
     PREPARED = "before", "The `before` hooks of the program have succeeded."
     RAISED = "raised", "The acting version has risen."
     SETTLED = "settled", "Every member operates at the acting version."
+    STARTED = "started", "The startup for which the version rose has succeeded; migrations may run."
     AUDITED = "audited", "A scan has found no older record, and the replicas have all writes."
     CONVERTED = "converted", "All shared data is in the new format."
     COMPLETED = "completed", "The upgrade is complete."
@@ -216,6 +220,8 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         return change
     if record.downgrade is not None:
         return _continue_downgrade(snapshot, record, now_ms, knowledge)
+    if has_startup_succeeded(snapshot):
+        return Decision(DecisionKind.STARTED, replace(record, pause=None))
     return (
         _track_upgrade(snapshot, record, now_ms)
         or (_continue_raise(snapshot, record, now_ms, knowledge) if record.is_raising else None)
@@ -243,7 +249,7 @@ def _track_bake(
 ) -> Decision | None:
     bake, why = due_bake(snapshot, now_ms, knowledge.since_ms)
     if bake == record.bake:
-        return _track_level_bake(snapshot, record, now_ms)
+        return _track_level_bake(snapshot, record, now_ms) or _track_schema_bakes(snapshot, now_ms)
     kind, upgrade = DecisionKind.BAKE_VOID, record.upgrade
     if bake is not None:
         was_over = record.bake is not None and record.bake.is_over
@@ -270,6 +276,15 @@ def _track_level_bake(
     if bake is not None:
         kind = DecisionKind.BAKED if bake.is_over else DecisionKind.BAKE_BEGAN
     return Decision(kind, replace(record, level_bake=bake), "for the next protocol level")
+
+
+def _track_schema_bakes(snapshot: FormedSnapshot, now_ms: int) -> Decision | None:
+    record, bakes = snapshot.record, due_schema_bakes(snapshot, now_ms)
+    if bakes == record.schema_bakes:
+        return None
+    has_begun = any(bake.began_at_ms == now_ms for bake in bakes)
+    kind = DecisionKind.BAKE_BEGAN if has_begun else DecisionKind.BAKE_WATCHED
+    return Decision(kind, replace(record, schema_bakes=bakes), "for contractions", is_routine=True)
 
 
 def _continue_downgrade(
@@ -332,7 +347,7 @@ def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     time, the wait before the acting version rises.
     """
     # The store may have lost a member with an older release (R50).
-    record = replace(record, bake=None, level_bake=None)
+    record = replace(record, bake=None, level_bake=None, schema_bakes=())
     # mutant: R13v
     if not has_settled(snapshot):  # R13: a member that was cut off during the raise has attached
         record = replace(record, settled_revision=0)
@@ -381,7 +396,7 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
 
 
 def _continue_raise(
-    snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
+    snapshot: FormedSnapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     """Return the master's next step in an announced rise of the acting version.
 
@@ -416,6 +431,7 @@ def _continue_raise(
         bake=bake_after_raise(snapshot, record),
         upgrade=record.upgrade and replace(record.upgrade, setback=None),
         downgraded_from=None,
+        pause=pause_at_raise(snapshot, now_ms),
     )
     return Decision(
         DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)

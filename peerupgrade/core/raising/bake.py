@@ -6,9 +6,8 @@ longest one applies (R50). The master keeps its state in the record, so that it 
 all other members:
 
     begins       for each version, when every member has it and all programs are healthy
-    is void      when an older release joins, a program turns unhealthy, or the store may have lost
-                 the registration of a member
-    starts over  when the release keeps crashing (R58); see `crash_loops`
+    is void      when an older release joins, or the store may have lost a member
+    starts over  when the release is disturbed; `undisturbed` has that rule
     is over      after its time, or by an operator's command
 
 Members that join or leave with the same or a newer release do not affect it. Otherwise a service
@@ -36,29 +35,24 @@ from peerupgrade.core.model import groups, levels
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
     Member,
-    MembershipState,
 )
-from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.record import Bake, ClusterRecord, FormedRecord, LevelBake
-from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.crash_loops import repeated_crash
-from peerupgrade.core.reasons.cluster_reasons import bake_time
+from peerupgrade.core.raising.undisturbed import (
+    bake_ms,
+    due_beginning,
+    failing_requests,
+    unhealthy_programs,
+    unready_members,
+)
+from peerupgrade.core.reasons.cluster_reasons import bake_time, requests_fail
 from peerupgrade.core.reasons.codes import Blocker
 
 # A release that was rolled back during an outage of the store needs a moment to join after it.
-_GRACE_MS = 10_000
+GRACE_MS = 10_000
 _WAITING_MAX = 32  # versions with a time of their own; they are in the cluster record
-_bake_ms = attrgetter("bake_ms")
 _highest_level = attrgetter("highest_level")
-
-
-def bake_ms(snapshot: Snapshot, strategy: Strategy | None = None) -> int:
-    """Return the length of the bake time: the longest that a member or `strategy` asks for."""
-    of_members = max(groups.grouped(snapshot, _bake_ms), default=0)
-    return max(of_members, strategy.bake_ms if strategy is not None else 0)
 
 
 def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake | None, str]:
@@ -67,7 +61,7 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
     The reason is "" unless a running time is lost. `now_ms` is the time on the store's clock, and
     `since_ms` is when this master first read the store.
     """
-    record, target = snapshot.record, _baked_version(snapshot)
+    record, target = snapshot.record, baked_version(snapshot)
     bake, duration_ms = record.bake, bake_ms(snapshot)
     if bake is not None and bake.version <= record.acting:
         return None, ""  # a master that knows no bake time has raised the version
@@ -76,20 +70,23 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
         return (Bake(bake.version, now_ms, now_ms + duration_ms) if bake.is_over else bake), ""
     if target is None:
         return None, _older_release(snapshot) if bake is not None else ""
-    unhealthy = groups.names_where(snapshot, _is_unhealthy)  # mutant: R50 unhealthy
-    if record.is_raising and (bake is None or unhealthy):
+    if record.is_raising and (bake is None or unhealthy_programs(snapshot)):
         return bake, ""  # an unhealthy program blocks the raise by itself (R33)
-    if unhealthy:
-        return None, f"{groups.join_members(snapshot, unhealthy)} turned unhealthy"
-    fresh = Bake(target, now_ms, now_ms + duration_ms)
-    is_ready = not groups.names_where(snapshot, _is_not_ready)
     # mutant: R50 commands
     if bake is None or (bake.version != target and not _can_rise_in_steps(snapshot)):
-        # A raise to the older version is given up, because its bake time is not over then.
-        return (fresh if is_ready or record.is_raising else None), ""
-    crash = None if bake.was_ended else repeated_crash(snapshot, bake.version, duration_ms)
-    if crash is not None and bake.began_at_ms < crash.at_ms <= now_ms:  # mutant: R58
-        return fresh, f"{crash.installed} keeps crashing, most recently on {crash.id}"
+        bake, due = None, due_beginning(snapshot, target, None, now_ms)
+    else:
+        due = due_beginning(
+            snapshot, bake.version, bake.began_at_ms, now_ms, was_ended=bake.was_ended
+        )
+    if bake is None or due.since_ms != bake.began_at_ms:
+        if due.since_ms is None and not record.is_raising:
+            return None, due.setback
+        if due.since_ms is None and record.bake is not None and not record.bake.is_over:
+            return record.bake, ""
+        # A raise that has begun is given up, because its bake time is not over then.
+        return Bake(target, now_ms, now_ms + duration_ms), due.setback
+    is_ready = not unready_members(snapshot)
     bake = _up_to(bake, target)  # mutant: R50 rollback
     if is_ready and bake.starts[-1][0] < target and len(bake.later) < _WAITING_MAX:
         bake = replace(bake, later=(*bake.later, (target, now_ms)))  # mutant: R50 each
@@ -158,7 +155,7 @@ def proven_version(record: ClusterRecord, lowest: Version) -> Version:
 
 def is_baked(snapshot: Snapshot) -> bool:
     """True unless a version that all members have still waits for the bake time of the members."""
-    record, target = snapshot.record, _baked_version(snapshot)
+    record, target = snapshot.record, baked_version(snapshot)
     if record is None or target is None or record.floor == target:
         return True
     return record.bake is not None and record.bake.is_over and record.bake.version >= target
@@ -166,19 +163,21 @@ def is_baked(snapshot: Snapshot) -> bool:
 
 def due_level_bake(snapshot: FormedSnapshot, now_ms: int) -> LevelBake | None:
     """Return the bake time that the next protocol level should have now; None if it has none."""
-    record, duration_ms = snapshot.record, bake_ms(snapshot)
-    level = min(groups.grouped(snapshot, _highest_level)) if duration_ms else 0
-    if level <= record.level or groups.names_where(snapshot, _is_unhealthy):
+    record, level = snapshot.record, baked_level(snapshot)
+    if level is None:
         return None
-    bake = record.level_bake
-    if bake is None or bake.level != level:
-        return None if groups.names_where(snapshot, _is_not_ready) else LevelBake(level, now_ms)
-    if bake.is_over:
-        return bake
-    crash = repeated_crash(snapshot, record.acting, duration_ms)
-    if crash is not None and bake.began_at_ms < crash.at_ms <= now_ms:
-        return LevelBake(level, now_ms)
-    return replace(bake, is_over=now_ms >= bake.began_at_ms + duration_ms)
+    bake = record.level_bake if record.level_bake and record.level_bake.level == level else None
+    began_ms, is_over = (bake.began_at_ms, bake.is_over) if bake else (None, False)
+    began_ms = due_beginning(snapshot, record.acting, began_ms, now_ms, was_ended=is_over).since_ms
+    if began_ms is None:
+        return None
+    return LevelBake(level, began_ms, is_over or now_ms >= began_ms + bake_ms(snapshot))
+
+
+def baked_level(snapshot: FormedSnapshot) -> int | None:
+    """Return the protocol level that needs a bake time now; or None."""
+    level = min(groups.grouped(snapshot, _highest_level)) if bake_ms(snapshot) else 0
+    return level if level > snapshot.record.level else None
 
 
 def bake_deadlines_ms(snapshot: Snapshot, record: ClusterRecord, since_ms: int) -> Iterator[int]:
@@ -198,20 +197,22 @@ def _passes_at_ms(snapshot: Snapshot, bake: Bake, since_ms: int) -> int:
     """
     if snapshot.bake_due_ms >= bake.ends_at_ms:  # mutant: R50 masters
         since_ms = min(since_ms, snapshot.bake_due_ms)
-    return max(bake.ends_at_ms, since_ms + min(_GRACE_MS, bake.ends_at_ms - bake.began_at_ms))
+    return max(bake.ends_at_ms, since_ms + min(GRACE_MS, bake.ends_at_ms - bake.began_at_ms))
 
 
 def bake_blockers(snapshot: Snapshot, now_ms: int) -> Iterator[Blocker]:
     """Yield a blocker if the next version's bake time has not passed yet."""
-    record, target = snapshot.record, _baked_version(snapshot)
+    record, target = snapshot.record, baked_version(snapshot)
     if record is None or target is None or record.is_raising:
         return
     bake = record.bake
-    if bake is None or not bake.is_over:
+    if bake is None and (failing := failing_requests(snapshot)):
+        yield requests_fail(record, target, failing)
+    elif bake is None or not bake.is_over:
         yield bake_time(record, target if bake is None else bake.version, bake, now_ms)
 
 
-def _baked_version(snapshot: Snapshot) -> Version | None:
+def baked_version(snapshot: Snapshot) -> Version | None:
     """Return the newest version that needs a bake time now.
 
     The result is None unless every member has a release above the acting version, and some member
@@ -222,13 +223,3 @@ def _baked_version(snapshot: Snapshot) -> Version | None:
         return None
     lowest = installed[0][0]
     return lowest if lowest > record.acting and bake_ms(snapshot) else None
-
-
-def _is_unhealthy(member: Member) -> bool:
-    return holds_acting_version(member) and is_unhealthy(member)
-
-
-def _is_not_ready(member: Member) -> bool:
-    only_awaits_bake = member.health is not None and member.health.waits_for is HealthWait.BAKE
-    is_away = member.membership is MembershipState.AWAY
-    return is_away or (holds_acting_version(member) and not only_awaits_bake)

@@ -45,6 +45,7 @@ from peerupgrade.core.model.snapshot import (
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.probation import withdrawal_blockers
+from peerupgrade.core.raising.startups import startups_before_raise
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
@@ -278,6 +279,7 @@ def _raise_blockers(
     for member in candidates:
         yield from _member_blockers(member, record, target)
     yield from _program_blockers(candidates)  # mutant: R33
+    yield from map(members.still_starting, startups_before_raise(snapshot))  # mutant: R68 hooks
 
 
 def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:

@@ -12,9 +12,8 @@ from collections.abc import Iterable
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.record import has_formed
+from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.raising.bake import bake_ms
 from peerupgrade.core.raising.blockers import (
     blocking_names,
     must_acknowledge,
@@ -22,6 +21,9 @@ from peerupgrade.core.raising.blockers import (
     unconfirmed_names,
 )
 from peerupgrade.core.raising.level import level_laggards, speaks_higher_level
+from peerupgrade.core.raising.schema_bake import awaited_schemas
+from peerupgrade.core.raising.startups import is_paused_for_startup
+from peerupgrade.core.raising.undisturbed import bake_ms
 
 
 def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
@@ -39,10 +41,8 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
         return None
     if record.rollout or record.downgrade or record.downgraded_from or record.repartition:
         return None
-    if (record.bake and not record.is_raising) or (
-        bake_ms(snapshot) and speaks_higher_level(snapshot, record)
-    ):
-        return None  # the health or the release of any member can change a bake time
+    if _depends_on_every_member(snapshot, record):
+        return None
     if record.is_raising:
         return (blocking_names(snapshot) or None) if record.is_settled else None
     if not record.is_settled:
@@ -56,6 +56,15 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
         return None
     old = (names for version, names in installed if version == record.acting)
     return frozenset[str]().union(*old) or None
+
+
+def _depends_on_every_member(snapshot: Snapshot, record: ClusterRecord) -> bool:
+    """True if the health or the release of any member can change a bake time, or end a pause."""
+    if (record.bake and not record.is_raising) or record.schema_bakes:
+        return True
+    if bake_ms(snapshot) and (speaks_higher_level(snapshot, record) or awaited_schemas(snapshot)):
+        return True
+    return is_paused_for_startup(record)
 
 
 def answering_members(
@@ -105,7 +114,7 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     record = snapshot.record
     if changed is None or not has_formed(record):
         return True
-    if not snapshot.members:
+    if not snapshot.members or changed.awaits_contraction:
         return True
     known = snapshot.members.get(name)
     least = record.floor if known is None else known.installed

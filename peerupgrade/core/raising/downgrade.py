@@ -19,7 +19,8 @@ until its end.
 
 If the newer release has failed and runs nowhere, nobody can finish its upgrade. The downgrade then
 does not wait for that, and `before` hooks do not forbid it, because the older release could also
-have returned right after them (R61). Documents and migrations still do.
+have returned right after them (R61). Documents and migrations still do. The same holds if the
+version rose for a startup that has not succeeded, whatever else runs (R68).
 
 Operators, plans and the master all use the same list of `obstacles`.
 """
@@ -45,6 +46,7 @@ from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import settle_blockers
+from peerupgrade.core.raising.startups import is_paused_for_startup
 from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
 from peerupgrade.errors import RefusedError
 from peerupgrade.wording.sentences import counted, with_detail
@@ -90,11 +92,12 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
             )
         ]
     is_deserted = _is_deserted(snapshot)  # mutant: R61
+    has_failed = is_deserted or is_paused_for_startup(record)
     return [
-        *_activity_obstacles(snapshot, record, is_deserted=is_deserted),
+        *_activity_obstacles(snapshot, record, is_deserted=is_deserted, has_failed=has_failed),
         *_member_obstacles(snapshot, target, is_deserted=is_deserted),
         *_document_obstacles(snapshot, target),
-        *_hook_obstacles(snapshot, target, is_deserted=is_deserted),
+        *_hook_obstacles(snapshot, target, has_failed=has_failed),
         *_forgotten_migration(snapshot),
     ]
 
@@ -112,7 +115,7 @@ def _is_deserted(snapshot: FormedSnapshot) -> bool:
 
 
 def _activity_obstacles(
-    snapshot: Snapshot, record: ClusterRecord, *, is_deserted: bool
+    snapshot: Snapshot, record: ClusterRecord, *, is_deserted: bool, has_failed: bool
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
@@ -121,7 +124,7 @@ def _activity_obstacles(
             how_to_end(record.rollout),
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
-    if (is_upgrading or record.is_raising or record.data != record.acting) and not is_deserted:
+    if (is_upgrading or record.is_raising or record.data != record.acting) and not has_failed:
         above = [
             member.id for member in snapshot.members.values() if member.installed != record.acting
         ]
@@ -202,7 +205,7 @@ def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[O
 
 
 def _hook_obstacles(
-    snapshot: FormedSnapshot, target: Version, *, is_deserted: bool
+    snapshot: FormedSnapshot, target: Version, *, has_failed: bool
 ) -> Iterator[Obstacle]:
     """Yield an obstacle for each version whose hooks rule out a downgrade to `target`.
 
@@ -215,7 +218,7 @@ def _hook_obstacles(
     }
     record = snapshot.record
     # The store has every migration that has begun since the raise, unless it has lost writes.
-    knows_all = is_deserted and record.data <= target and not record.may_have_lost_hooks
+    knows_all = has_failed and record.data <= target and not record.may_have_lost_hooks
     for member in () if knows_all else snapshot.members.values():
         hooks |= {
             (str(phase), version)
@@ -225,7 +228,7 @@ def _hook_obstacles(
         }
     commands = {(hook.phase, hook.version) for hook in snapshot.steps.values() if hook.is_command}
     for phase, version in sorted(hooks, key=lambda hook: (hook[1], hook[0])):
-        if target < version <= record.acting and not (is_deserted and phase == HookPhase.BEFORE):
+        if target < version <= record.acting and not (has_failed and phase == HookPhase.BEFORE):
             evidence = f"the {phase} hooks for {version} have run, and cannot be undone"
             if (phase, version) in commands:
                 evidence += " (not every attempt is known to have said that a rollback is safe)"
@@ -344,6 +347,7 @@ def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterR
         data=min(record.data, target),
         upgrade=None,
         bake=None,
+        pause=None if is_paused_for_startup(record) else record.pause,
         announced_steps=tuple(step for step in record.announced_steps if step[1] <= target),
         downgrade=None,
         downgrades=record.downgrades + 1,

@@ -6,7 +6,7 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.raising.bake import bake_ms
+from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.errors import RefusedError
 
 

@@ -72,6 +72,19 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     return Blocker(bake_time.code, "", since_ms, evidence, action, is_overdue=is_stuck)
 
 
+@reason("Roll back, or fix the cause; or overrule it with `bake end`.")
+def requests_fail(record: ClusterRecord, version: Version, counts: str) -> Blocker:
+    """Most requests to a member fail, so the bake time does not run (R69)."""
+    return Blocker(
+        requests_fail.code,
+        "",
+        record.upgrade.started_at_ms if record.upgrade is not None else 0,
+        f"{counts}, so the bake time of {version} does not run; {record.acting} can still return",
+        "roll back, or fix what the application's log shows. If the errors are not the fault of"
+        " this release: peerupgrade bake end",
+    )
+
+
 @reason("Wait.", Trait.IN_PROGRESS)
 def anonymous_store(record: ClusterRecord, left_ms: int) -> Blocker:
     """The store does not notice its own failovers, so a raise waits for nodes that did (R63)."""

@@ -227,6 +227,19 @@ def contraction_due(member: Member) -> Blocker:
     return Blocker(contraction_due.code, "", 0, member.obstacle_detail, action)
 
 
+@reason("Wait, or look at the application's log.", Trait.MEMBER)
+def still_starting(member: Member) -> Blocker:
+    """The `before` hooks have run for an application that is still in its startup (R68)."""
+    return Blocker(
+        still_starting.code,
+        member.id,
+        member.joined_at_ms,
+        f"the application of {member.id} has not finished its startup",
+        "wait, or look at its log. If it waits for the new version, let it call node.wait_settled",
+        advises_waiting=True,
+    )
+
+
 @reason("Fix what it names; it is tried again.")
 def contraction_stuck(member: Member) -> Blocker:
     """Old columns or tables cannot be removed, for example because a model still maps them."""

@@ -9,8 +9,17 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetBake
 from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.record import Bake, LevelBake, SchemaBake
+from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.raising.bake import baked_level, baked_version
+from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals, valid_bakes
+from peerupgrade.core.raising.undisturbed import (
+    failing_requests,
+    unhealthy_programs,
+    unready_members,
+)
 from peerupgrade.core.rollout.timing import rollout_bake
 from peerupgrade.errors import RefusedError
 
@@ -23,22 +32,27 @@ class EndBake(Struct, frozen=True):
 
 
 def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
-    """Return the request that ends the bake time of every version and protocol level that has one.
+    """Return the request that ends the bake time of every version, level and contraction.
 
     Raises:
         RefusedError: No bake time is running.
     """
-    record, of_rollout = snapshot.record, rollout_bake(snapshot)
-    rollout = record.rollout if record is not None else None
-    if record is None or not (record.bake or record.level_bake or of_rollout):
-        hint = (
-            "it begins once all members have a newer release and are healthy; peerupgrade why shows"
-            " what is missing"
-        )
-        if rollout is not None and rollout.strategy.bake_ms:
-            hint += ". To drop it from the rollout in advance: peerupgrade upgrade change --bake 0s"
-        raise RefusedError("no bake time is running", rule=Rule.NO_BAKE, hint=hint)
-    bake, level_bake = record.bake, record.level_bake
+    if not is_formed(snapshot):
+        raise _no_bake(None)
+    record, now_ms, of_rollout = snapshot.record, snapshot.now_ms, rollout_bake(snapshot)
+    bake, level_bake, rollout = record.bake, record.level_bake, record.rollout
+    if failing_requests(snapshot) and not unready_members(snapshot):  # they keep it from beginning
+        if version := baked_version(snapshot):
+            bake = bake or Bake(version, now_ms, now_ms)
+        if level := baked_level(snapshot):
+            level_bake = level_bake or LevelBake(level, now_ms)
+    schemas = tuple(
+        SchemaBake(schema, now_ms, now_ms, ended_at_ms=now_ms)
+        for schema in sorted(awaited_schemas(snapshot) | valid_bakes(snapshot, now_ms).keys())
+        if not rivals(snapshot, schema) and not unhealthy_programs(snapshot)
+    )
+    if not (bake or level_bake or of_rollout or schemas):
+        raise _no_bake(rollout)
     if bake is not None:
         newest, _ = bake.starts[-1]
         bake = replace(bake, version=newest, later=(), is_over=True, was_ended=True)
@@ -46,5 +60,15 @@ def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
         level_bake = replace(level_bake, is_over=True)
     if rollout is not None and of_rollout is not None:
         rollout = replace(rollout, strategy=dataclasses.replace(rollout.strategy, bake_ms=0))
-    kind = HistoryKind.BAKE_ENDED
-    return SetBake(record.revision, bake, kind, command.by, command.reason, rollout, level_bake)
+    entry = HistoryKind.BAKE_ENDED, command.by, command.reason
+    return SetBake(record.revision, bake, *entry, rollout, level_bake, schemas)
+
+
+def _no_bake(rollout: Rollout | None) -> RefusedError:
+    hint = (
+        "it begins once all members have a newer release and are healthy; peerupgrade why shows"
+        " what is missing"
+    )
+    if rollout is not None and rollout.strategy.bake_ms:
+        hint += ". To drop it from the rollout in advance: peerupgrade upgrade change --bake 0s"
+    return RefusedError("no bake time is running", rule=Rule.NO_BAKE, hint=hint)

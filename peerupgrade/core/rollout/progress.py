@@ -14,7 +14,7 @@ from peerupgrade.core.model.rollout import EndedRollout, Rollout, TurnProgress, 
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.stages import parse_stages
-from peerupgrade.core.raising.bake import bake_ms
+from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.members import (
     names_in_turn,

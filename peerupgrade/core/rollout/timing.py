@@ -12,6 +12,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import is_in_doubt
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.bake import is_baked
+from peerupgrade.core.raising.undisturbed import Undisturbed, undisturbed
 from peerupgrade.core.rollout.members import (
     last_joined_ms,
     pending_names,
@@ -64,23 +65,34 @@ def recovers_until_ms(member: Member, from_ms: int = 0) -> int:
     return max(member.health_since_ms, from_ms) + _RECOVERY_MS
 
 
-def bakes_until_ms(snapshot: Snapshot) -> int:
-    """Return when a rollout's bake time ends, by the store's clock; 0 if it has none.
+def _undisturbed(snapshot: Snapshot) -> Undisturbed | None:
+    """Return since when the release of a rollout with a bake time has run undisturbed; or None.
 
-    The result assumes that all nodes have the release. The time starts again when a node restarts,
-    and when a paused rollout is resumed.
+    All nodes have had it since the last turn, the last restart of a node, or the last `resume`.
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None
     if rollout is None or not rollout.strategy.bake_ms or not rollout.phase.goes_forward:
-        return 0
+        return None
     installed = groups.by_installed(snapshot)
     have = frozenset[str]().union(
         *(n for version, n in installed if version.satisfies(rollout.version))
     )
     joined_ms = last_joined_ms(snapshot, have - rollout.skipped_set)
     began_ms = max(rollout.started_at_ms, rollout.turn_ended_at_ms, joined_ms)
-    return began_ms + rollout.strategy.bake_ms
+    return undisturbed(snapshot, rollout.version, began_ms, ignored=rollout.skipped_set)
+
+
+def bakes_until_ms(snapshot: Snapshot) -> int:
+    """Return the earliest end of a rollout's bake time, by the store's clock; 0 if it has none.
+
+    The result assumes that all nodes have the release.
+    """
+    found = _undisturbed(snapshot)
+    if found is None or not has_rollout(snapshot):
+        return 0
+    since_ms = snapshot.now_ms if found.since_ms is None else found.since_ms
+    return since_ms + snapshot.record.rollout.strategy.bake_ms
 
 
 def rollout_bake(snapshot: Snapshot) -> Bake | None:
@@ -111,8 +123,8 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     is_upgrade = has_rollout(snapshot) and snapshot.record.rollout.kind is RolloutKind.UPGRADE
     if is_upgrade and not is_baked(snapshot):  # mutant: R50 rollout
         return True
-    until_ms = bakes_until_ms(snapshot)
-    if until_ms:
-        return now_ms < until_ms or bool(unhealthy_names(snapshot))  # mutant: bake end
+    if (found := _undisturbed(snapshot)) is not None:
+        is_running = found.since_ms is None or now_ms < bakes_until_ms(snapshot)
+        return is_running or bool(unhealthy_names(snapshot))  # mutant: bake end
     unjudged = groups.names_where(snapshot, is_in_doubt)
     return not unjudged.isdisjoint(upgraded_names(snapshot))  # mutant: CHECK end

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peerupgrade.core.data.contractions import Wait
+from peerupgrade.core.raising.contractions import Wait
 from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.ledger import COMPLETE, NOTES, Executor, Filling, Ledger, Note
 

@@ -21,7 +21,7 @@ from functools import partial
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from peerupgrade.core.data.contractions import HAS_DELAY, Clearance, Wait
+from peerupgrade.core.raising.contractions import HAS_DELAY, Clearance, Wait
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.fence import Fence
@@ -133,11 +133,9 @@ class Contractions:
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
         cleared_ms = int(known.get(Note.CLEARED, revision.id) or clearance.now_ms)
         delay_ms = self._history.delay_ms(revision)
-        waits = [Wait(HAS_DELAY, cleared_ms + delay_ms)] if delay_ms else []
-        if unmapped_ms is not None:
-            until_ms = int(unmapped_ms) + clearance.bake_ms
-            waits.append(Wait("a release that maps the old column may still return", until_ms))
-        return next((wait for wait in waits if wait.until_ms > clearance.now_ms), None)
+        if delay_ms and clearance.now_ms < cleared_ms + delay_ms:
+            return Wait(HAS_DELAY, cleared_ms + delay_ms)
+        return None if unmapped_ms is None else clearance.bake_wait(int(unmapped_ms))
 
     def _run(self, revision: Revision, fence: Fence) -> None:
         with self._engine.connect() as connection:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 
 import sqlalchemy as sa
 
 from peerupgrade.adapters.threads import in_thread
-from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
+from peerupgrade.core.raising.contractions import Clearance, Wait
 from peerupgrade.integrations.sql.columns.batches import cancellable_pause
 from peerupgrade.integrations.sql.contractions import Contractions, about
 from peerupgrade.integrations.sql.fence import Fence
@@ -18,6 +17,7 @@ from peerupgrade.integrations.sql.old_columns import OldColumns
 from peerupgrade.integrations.sql.privileges import explaining_denials
 from peerupgrade.runtime.life.catching_up import read_clearance
 from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.databases import Database
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Contractor:
     node: Node
     engine: sa.Engine
     contractions: Contractions
-    lookout: Callable[[], Lookout]
+    database: Database
 
     async def attempt(
         self, revision: Revision, fence: Fence, clearance: Clearance | None
@@ -60,4 +60,4 @@ class Contractor:
 
     async def clearance(self) -> Clearance:
         """Ask the store what the cluster allows now."""
-        return await read_clearance(internals_of(self.node).started, self.lookout())
+        return await read_clearance(internals_of(self.node).started, self.database)

@@ -19,12 +19,12 @@ from sqlalchemy.exc import OperationalError, SQLAlchemyError
 
 from peerupgrade.adapters.threads import in_thread
 from peerupgrade.boundary import boundary
-from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.contractions import Clearance, Wait
 from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.integrations.sql import backfill_record, ledger
@@ -60,9 +60,7 @@ class SqlDatabase:
     def __init__(self, node: Node, engine: sa.Engine, history: History, name: str) -> None:
         self._node, self._engine, self._history, self.name = node, engine, history, name
         self._contractions = Contractions(engine, history)
-        self._contractor = Contractor(
-            node, engine, self._contractions, lambda: Lookout(name, self.fingerprint)
-        )
+        self._contractor = Contractor(node, engine, self._contractions, self)
         self.backfills: list[Registered] = []
         self.latency = LatencyMeter()
         self._prepared: tuple[object, Version | None] = (None, None)  # the run and its version

@@ -16,7 +16,7 @@ import msgspec
 import sqlalchemy as sa
 from msgspec.structs import replace
 
-from peerupgrade.core.data.contractions import Wait
+from peerupgrade.core.raising.contractions import Wait
 from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.columns import dropping, work
 from peerupgrade.integrations.sql.columns.batches import Pause

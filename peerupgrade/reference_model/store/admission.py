@@ -214,6 +214,7 @@ def _admitted_member(
         ephemeral=request.ephemeral,
         observes=request.observes,
         listed=request.listed,
+        process=request.process,
         has_woken=known.has_woken
         if again and known
         else request.ephemeral and request.incarnation > 0,
@@ -249,6 +250,7 @@ def report(tx: Transaction, request: Report) -> Reply:
         operating=request.operating,
         operating_revision=request.operating_revision,
         delays_ms=request.delays_ms,
+        process=request.process,
         failure=request.failure,
         turn_progress=request.turn_progress,
         health=request.health,

@@ -74,7 +74,11 @@ def write_command(
         new = replace(record, freezes=request.freezes)
     elif isinstance(request, SetBake):
         new = replace(
-            record, bake=request.bake, level_bake=request.level_bake, rollout=request.rollout
+            record,
+            bake=request.bake,
+            level_bake=request.level_bake,
+            schema_bakes=request.schema_bakes,
+            rollout=request.rollout,
         )
     elif isinstance(request, SetRepartition):
         new = replace(record, repartition=request.repartition)

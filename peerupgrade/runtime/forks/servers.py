@@ -33,6 +33,16 @@ def is_worker() -> bool:
     return multiprocessing is not None and multiprocessing.parent_process() is not None
 
 
+def is_pool_child() -> bool:
+    """Return True in a worker of `multiprocessing.Pool` or `ProcessPoolExecutor`."""
+    current_process = getattr(sys.modules.get("multiprocessing"), "current_process", None)
+    if current_process is None:
+        return False
+    process = current_process()
+    home = getattr(getattr(process, "_target", None), "__module__", "")
+    return "PoolWorker" in process.name or home == "concurrent.futures.process"
+
+
 def _uwsgi() -> Any:
     """Return the module that uWSGI builds into its interpreter, or None under other servers."""
     module = sys.modules.get("uwsgi")

@@ -12,11 +12,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from peerupgrade.core.calendar.zones import local_time
-from peerupgrade.core.data.contractions import Clearance, Lookout, Wait
 from peerupgrade.core.messages.inputs import ContractionWaits
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.core.raising.bake import GRACE_MS
+from peerupgrade.core.raising.contractions import Clearance, Wait, clearance_of
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.life.started import Started
@@ -29,7 +30,7 @@ _PAUSE_S, _PAUSE_MAX_S = 2.0, 60.0
 _REASON_CHARS_MAX = 500
 
 
-async def read_clearance(started: Started, lookout: Lookout) -> Clearance:
+async def read_clearance(started: Started, database: Database) -> Clearance:
     """Ask the store what may be removed from a database now.
 
     Raises:
@@ -38,7 +39,7 @@ async def read_clearance(started: Started, lookout: Lookout) -> Clearance:
     reply = await started.ports.store.call(ReadSnapshot())
     if not isinstance(reply, SnapshotRead) or not is_formed(reply.snapshot):
         raise UnavailableError("the store does not say which contractions may run")
-    return lookout.look(reply.snapshot)
+    return clearance_of(reply.snapshot, database.name, database.fingerprint)
 
 
 class CatchingUp:
@@ -53,22 +54,29 @@ class CatchingUp:
     def _situation(self) -> object:
         """Return the parts of the cluster record whose change is a reason to look again."""
         record = self._membership.record
-        return record and (record.era, record.data, record.hold, record.pause, record.freezes)
+        if record is None:
+            return None
+        bakes = [(bake.began_at_ms, bake.ended_at_ms) for bake in record.schema_bakes]
+        return record.era, record.data, record.hold, record.pause, record.freezes, bakes
 
     def _differs_from(self, situation: object) -> bool:
         return self._situation() != situation
 
     async def _watch(self, database: Database) -> None:
-        lookout, waiters = Lookout(database.name, database.fingerprint), self._started.waiters
-        retry_s = _PAUSE_S
+        waiters, retry_s = self._started.waiters, _PAUSE_S
+        was_down = False
         while True:
             await waiters.until(lambda: self._membership.operating is not None)
             situation = self._situation()
             try:
-                clearance = await read_clearance(self._started, lookout)
-            except PeerUpgradeError:  # an older release may return unseen meanwhile
-                lookout = Lookout(database.name, database.fingerprint)
+                clearance = await read_clearance(self._started, database)
+            except PeerUpgradeError:
+                was_down = True
                 await asyncio.sleep(_PAUSE_S)
+                continue
+            if was_down:
+                was_down = False
+                await asyncio.sleep(min(GRACE_MS, self._membership.config.bake_ms) / 1000)
                 continue
             try:
                 wait = await database.catch_up(clearance)

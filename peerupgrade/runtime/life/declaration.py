@@ -27,7 +27,9 @@ from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.ports import Transport
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.life.startup import Startup
 from peerupgrade.runtime.operators.receivers import Notifying
+from peerupgrade.runtime.program.answers import Answers
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.version_reader import VersionReader, supported
 from peerupgrade.runtime.resources.connections import Connect, open_ports, place_of
@@ -77,7 +79,7 @@ class Declaration:
     Attributes:
         settings: The settings, with the present name if the node is ephemeral.
         standalone: Answers the gates and collections of a standalone node; otherwise None.
-        expects_startup: Whether an application's startup follows the next start.
+        startup, answers: What is known of the application's startup and requests in this process.
         before_start: Functions that are awaited first in each start, and may still register hooks.
         after_start: Functions that are called at the end of each start.
         after_input: Functions that are called whenever the state of the node may have changed.
@@ -95,7 +97,7 @@ class Declaration:
             settings.name, settings.cluster, self.parse, self.config.installed
         )
         self.role = Role()
-        self.expects_startup = False
+        self.startup, self.answers = Startup(), Answers()
         self.before_start: list[Callable[[], Awaitable[None]]] = []
         self.after_start: list[Callable[[], None]] = []
         self.after_input: list[Callable[[], None]] = []
@@ -143,10 +145,11 @@ class Declaration:
         self.settings = dataclasses.replace(self.settings, name=name)
         self.config = replace(self.config, id=name)
 
-    async def make_core(self, ports: Ports, *, has_startup: bool) -> NodeCore:
+    async def make_core(self, ports: Ports) -> NodeCore:
         """Return a new core for a node that has opened these ports."""
         settings, application, role = self.run_settings, self.application, self.role
         gossiping = await self._gossip_config(ports.transport)
+        has_startup = self.startup.is_expected
         runs_hooks = not (settings.observer or settings.standalone)
         config = replace(
             self.config,

@@ -42,6 +42,7 @@ class Gatekeeper:
 
     def standing(self) -> Standing:
         """Return the standing by which gates answer."""
+        self._declared.startup.has_asked = True
         self._process.prepare(is_gate=True)
         return self._process.standing()
 
@@ -125,7 +126,7 @@ class Gatekeeper:
             SuspendedError: The node may not serve.
         """
         process = self._process
-        guards = process.run.guards
+        guards, self._declared.startup.has_asked = process.run.guards, True
         while True:
             outer, parent = guards.current, process.followed
             behaviour = outer or self._admitted_behaviour()

@@ -76,6 +76,7 @@ class Process:
             self._starts_on_use = True
         if inherited.stop_at_end is not None:
             inherited.stop_at_end.disown()
+            self._declared.startup.forget()
         self._become_child()
         self._claiming = unpatched("_thread", "allocate_lock")()
         self.run = Run(self._declared, self._memory, self._parent)  # mutant: fork run
@@ -176,6 +177,17 @@ class Process:
         wait_done(thread.ended)
         if run.state is State.STOPPED:
             run.thread = None
+
+    def startup_changed(self) -> None:
+        """Tell the node at once, if it runs, what is now known of the application's startup."""
+        if self.run.watch is not None:
+            self.run.watch.update()
+
+    async def announce_end(self) -> None:
+        """Tell the store that the process was asked to end, so that this is no crash."""
+        run = self.run
+        if run.watch is not None and run.state is State.RUNNING:
+            await run.in_own_loop(run.watch.announce_end())
 
     # --- use --------------------------------------------------------------------------------------
 

@@ -18,13 +18,11 @@ from msgspec.structs import replace
 from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.posix import require_posix
-from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
     Stop,
 )
-from peerupgrade.core.messages.requests import Leave
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour
 from peerupgrade.data.types import TYPES_LEVEL
@@ -38,10 +36,10 @@ from peerupgrade.runtime.life.catching_up import CatchingUp
 from peerupgrade.runtime.life.conditions import NodeConditions
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.node_thread import NodeThread
+from peerupgrade.runtime.life.process_watch import ProcessWatch, leave_of
 from peerupgrade.runtime.life.reaper import Reaper
 from peerupgrade.runtime.life.sign_off import sign_off
 from peerupgrade.runtime.life.started import Started
-from peerupgrade.runtime.life.startup import Startup
 from peerupgrade.runtime.life.states import TRANSITIONS, State, Trigger
 from peerupgrade.runtime.life.stop_at_end import StopAtEnd
 from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
@@ -89,7 +87,7 @@ class Run:
         self.events = Events(declared.config.id)
         self.thread: NodeThread | None = None
         self.started: Started | None = None
-        self.startup: Startup | None = None
+        self.watch: ProcessWatch | None = None
         self.served: Listening | None = None
         self.has_crashed = False
         self.stop_at_end: StopAtEnd | None = None
@@ -141,7 +139,6 @@ class Run:
 
     async def _connect(self) -> Started:
         declared, settings, role = self._declared, self._declared.run_settings, self._declared.role
-        has_startup, declared.expects_startup = declared.expects_startup, False
         if declared.connect is open_ports:
             require_posix("a node that joins a cluster")
         is_embedded = role.has_own_program and role.joins and declared.connect is open_ports
@@ -156,14 +153,13 @@ class Run:
             notifier_class()
         more = () if role.read_store is None else (role.read_store,)
         ports, links = await self._resources.enter_async_context(declared.connect(settings, *more))
-        core = await declared.make_core(ports, has_startup=has_startup)
+        core = await declared.make_core(ports)
         # The process that made the memory may restart its node much later, when it is outdated.
         if self._parent and self._memory and (told := self._memory.recall()):
             core.session.receive_peer_record(told)  # it has no effects before the start
         self.guards.attach(ports.clock.now_s, self._are_children_drained)
         driver = Driver(core, ports, declared.application, self.guards, self._after_input)
         waiters = Waiters()
-        self.startup = Startup(driver.feed) if has_startup else None
         self._reaper = Reaper(self._children, ports, driver) if self._children else None
 
         @cache
@@ -188,10 +184,12 @@ class Run:
 
     async def _start_tasks(self, started: Started) -> None:
         declared, driver, transport = self._declared, started.driver, started.ports.transport
+        if declared.role.has_own_program:
+            self.watch, settings = ProcessWatch(declared, started), declared.run_settings
+            if declared.connect is open_ports and (settings.ephemeral or settings.bake_s):
+                are_children_idle = partial(self._are_children_drained, None)
+                self._resources.callback(self.watch.watch_end(are_children_idle))
         driver.start()
-        if self.startup is not None:
-            watched = started.core.membership, started.waiters, started.ports.store
-            driver.tasks.keep(partial(self.startup.limit, *watched))
         for wanted in declared.role.receivers:
             driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
         if transport is not None:
@@ -212,7 +210,7 @@ class Run:
         self._is_awaited = True
         await conditions.wait_operating(timeout_s, patient=patient)
         await self._prepare_databases(started)
-        is_judged = self.startup or declared.application.health_checks.probing
+        is_judged = declared.startup.is_expected or declared.application.health_checks.probing
         if declared.role.has_own_program and not is_judged:
             await conditions.wait_lone_raise()  # mutant: lone raise
 
@@ -259,7 +257,7 @@ class Run:
         started, settings = self.started, self._declared.run_settings
         if started is None or not self._advance(Trigger.STOP):
             return
-        has_failed |= self.has_crashed or bool(self.startup and not self.startup.has_succeeded)
+        has_failed |= self.has_crashed or bool(self.watch and self.watch.has_failed)
         stop = Stop(settings.on_stop == "leave" if leave is None else leave, has_failed=has_failed)
         try:
             await self._http.aclose()
@@ -277,6 +275,7 @@ class Run:
     async def _close(self) -> None:
         async with AsyncExitStack() as stack:  # runs them all, from the last to the first
             stack.callback(self._advance, Trigger.CLOSED)
+            stack.callback(self._declared.startup.forget)
             stack.push_async_callback(self._resources.aclose)
             if self.started is not None:
                 stack.push_async_callback(self.started.driver.close)
@@ -301,9 +300,11 @@ class Run:
         if self._memory is not None:
             self._memory.update(membership)
             if self._parent is not None:
-                self._parent.leave_at_end(_leave_of(membership))
+                self._parent.leave_at_end(leave_of(membership))
         if self._reaper is not None and self.state is State.RUNNING:
             self._reaper.look()
+        if self.watch is not None:
+            self.watch.look()
         started.waiters.notify()
         for callback in self._declared.after_input:
             callback()
@@ -318,7 +319,9 @@ class Run:
         elif self.state is State.STOPPING:  # running operations may still write
             standing = replace(standing, is_running=False, reason="it is stopping")
         self.standing = standing
-        if self._declared.standalone is None:  # otherwise a test may choose the answers
+        if self._declared.standalone is None and self._declared.startup.holds_back:
+            self.guards.steady = None  # the uncached path notices that the startup asks a gate
+        elif self._declared.standalone is None:  # otherwise a test may choose the answers
             self.guards.follow(standing, self._declared.versions.scheme)
         if self._children is not None:
             self._children.tell(standing)
@@ -338,13 +341,6 @@ class Run:
         if lacked_types and not self._lacks_types:
             for collection in application.collections.values():
                 collection.announce_types()
-
-
-def _leave_of(membership: Membership) -> Leave | None:
-    """Return the request that would end a node's present registration, if it has one."""
-    if not membership.registration.registered or membership.record is None:
-        return None
-    return Leave(membership.config.id, membership.newest_incarnation, membership.record.generation)
 
 
 async def _register_gossip(link: GossipLink, driver: Driver, first: str) -> None:

@@ -17,6 +17,7 @@ import sys
 from collections.abc import Coroutine
 from typing import Any, Protocol
 
+from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.adapters.threads import wait_done
 from peerupgrade.runtime.program.tasks import AGAIN_S
 
@@ -49,6 +50,16 @@ class StopAtEnd:
         self._is_dismissed = False
         self._watch()
         atexit.register(self._at_exit)
+        # A child of `multiprocessing` runs only that module's own exit handlers. It discards those
+        # from the time when it imported the program, and then calls the handlers for forks.
+        if util := sys.modules.get("multiprocessing.util"):
+            util.register_after_fork(self, StopAtEnd._stop_with_child)
+            self._stop_with_child()
+
+    def _stop_with_child(self) -> None:
+        util = sys.modules["multiprocessing.util"]
+        if not self._is_dismissed and util.process.parent_process() is not None:
+            util.Finalize(None, self._at_exit, exitpriority=-1)
 
     def disown(self) -> None:
         """Keep a forked process from stopping its parent's node at its exit.
@@ -98,10 +109,8 @@ class StopAtEnd:
             if self._is_dismissed:
                 raise
             if is_end and (owner is None or owner.done()):
-                # A task that has ended has a stack only if it has failed. Asking for its exception
-                # would keep asyncio from logging it.
-                has_failed = bool(owner and not owner.cancelled() and owner.get_stack())
-                await self._stop(has_failed=has_failed)
+                # Asking with `exception()` would keep asyncio from logging it.
+                await self._stop(has_failed=is_failure(getattr(owner, "_exception", None)))
             else:
                 self._watch_later()
             raise
@@ -123,7 +132,7 @@ class StopAtEnd:
             util.Finalize(None, self._at_exit, exitpriority=-1)
             return
         # An interactive shell keeps its last error, too, although it has gone on after it.
-        has_failed = isinstance(getattr(sys, "last_value", None), Exception)
+        has_failed = is_failure(sys.exception() or getattr(sys, "last_value", None))
         stopping = self._stop(has_failed=has_failed and not hasattr(sys, "ps1"))
         if loop.is_running():  # a blocked loop must not keep the process from ending
             wait_done(asyncio.run_coroutine_threadsafe(stopping, loop), self._timeout_s + _CLOSE_S)

@@ -11,7 +11,6 @@ from functools import partial
 from typing import TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
-from peerupgrade.core.data.contractions import announcement
 from peerupgrade.core.messages.effects import (
     ConvertDocuments,
     Drain,
@@ -41,6 +40,7 @@ from peerupgrade.core.messages.inputs import (
 )
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.versions import Behaviour, Version
+from peerupgrade.core.raising.schema_bake import announcement
 from peerupgrade.data.collection import Collection
 from peerupgrade.data.formats import Formats
 from peerupgrade.data.latency import LatencyMeter

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from peerupgrade.core.data.contractions import Clearance, Wait
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.contractions import Clearance, Wait
 
 
 class Database(Protocol):

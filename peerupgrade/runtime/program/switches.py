@@ -16,13 +16,14 @@ class SwitchCallbacks:
 
     def __init__(self) -> None:
         self._on_acting: list[OnActing] = []
+        self.tell_program = False  # whether any callback is not that of an integration
 
     @property
     def has_callbacks(self) -> bool:
         """True if the program has registered a callback for changes of the version."""
         return bool(self._on_acting)
 
-    def on_acting(self, callback: OnActing) -> None:
+    def on_acting(self, callback: OnActing, *, is_internal: bool = False) -> None:
         """Register `callback(version, previous)`, to be called before each change of version.
 
         Raises:
@@ -30,6 +31,7 @@ class SwitchCallbacks:
         """
         check_callback("on_acting", callback)
         self._on_acting.append(callback)
+        self.tell_program |= not is_internal
 
     async def run(self, version: Version, previous: Version | None) -> None:
         """Run all callbacks for a change of version. The first error ends the run and is raised.

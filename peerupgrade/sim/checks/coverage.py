@@ -147,6 +147,13 @@ INVARIANTS: Mapping[str, str] = {
         "`--wait` exits with 0, and a node runs half a release, or has not switched although"
         " nobody holds the version."
     ),
+    "S51 unproven releases do not pass": (
+        "A change becomes active or a contraction runs too early, or for a release that keeps"
+        " crashing, does not start or answers only errors; or the previous release cannot return."
+    ),
+    "S52 good releases pass": (
+        "A working release does not pass its bake time, although its containers end only in order."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

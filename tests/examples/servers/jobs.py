@@ -6,7 +6,7 @@ import sys
 from concurrent.futures import ProcessPoolExecutor
 
 from upgrades import node
-from work import work
+from work import start_up, work
 
 
 @node.guard_sync()
@@ -15,6 +15,7 @@ def job(action, key):
 
 
 node.start_in_thread()
+start_up()
 
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())

@@ -2,6 +2,8 @@
 
 import json
 import os
+import signal
+import sys
 import time
 from contextlib import closing
 from pathlib import Path
@@ -9,6 +11,16 @@ from pathlib import Path
 from upgrades import node, notes
 
 BUSY_S = 0.05  # so that requests overlap, and reach every worker
+
+
+def start_up():
+    """Do what a bad release of `test_verdicts.py` does at the end of its startup."""
+    if os.environ["CONDUCT"] == "exit 1":
+        signal.signal(signal.SIGURG, lambda *_: sys.exit(1))
+    if os.environ["CONDUCT"] == "failed startup":
+        node.expect_startup()
+        Path("failed").touch()
+        raise OSError("the database does not answer")
 
 
 def gates():

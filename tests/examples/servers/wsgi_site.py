@@ -3,7 +3,7 @@
 import django_wsgi
 from django.http import HttpResponse
 from django.urls import path
-from work import work
+from work import start_up, work
 
 
 def view(request, action, key):
@@ -13,3 +13,4 @@ def view(request, action, key):
 
 django_wsgi.urlpatterns.append(path("<action>/<key>", view))
 application = django_wsgi.application
+start_up()

@@ -181,6 +181,7 @@ replace_member(known, {
   observes = request.observes,
   listed = request.listed,
   listed_key = request.listed_key,
+  process = request.process,
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),

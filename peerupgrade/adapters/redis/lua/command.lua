@@ -15,6 +15,7 @@ write({
   freezes = request.freezes,
   bake = request.bake,
   level_bake = request.level_bake,
+  schema_bakes = request.schema_bakes,
   repartition = request.repartition,
 }, request.kind, request.by, request.reason)
 return reply('done')

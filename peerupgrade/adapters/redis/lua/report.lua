@@ -28,7 +28,7 @@ if replaced and request.membership == 'serving' then
 end
 local changed = replaced or rewritten or known.operating_key ~= request.operating_key
 local REPORTED = {'membership', 'acknowledged_revision', 'operating_revision', 'failure',
-  'turn_progress', 'health', 'preparation', 'delays_ms'}
+  'turn_progress', 'health', 'preparation', 'delays_ms', 'process'}
 for _, name in ipairs(REPORTED) do
   changed = changed or known[name] ~= request[name]
   known[name] = request[name]

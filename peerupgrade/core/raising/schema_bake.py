@@ -1,0 +1,102 @@
+"""The bake time of contractions that no raise has cleared (R67).
+
+Theory of operation: members announce which contractions they have for each database. While one of
+them waits, and all have the same, the master keeps the beginning of their bake time in the record.
+So it outlives workers and masters.
+
+Unlike the bake time of a raise, it must not run on while nobody watches. At the adoption of
+peerupgrade, the previous release has no node, so a rollback leaves no trace except that the cluster
+is empty. A master with an older release of peerupgrade does not watch either. So the master renews
+the entry a few times in each bake time, and an entry that was not renewed is void.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.record import SchemaBake
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
+from peerupgrade.core.raising.undisturbed import bake_ms, due_beginning
+
+_PREFIX = "database "
+_VALID_MS_MIN = 5_000  # for an election, however short the bake time is
+_RENEWALS = 3  # within the time for which an entry is valid
+
+
+def announcement(database: str, fingerprint: str) -> str:
+    """Return the key of `Member.steps` by which a member says which contractions it has.
+
+    All releases store the keys of that field as they are, and ignore those that they do not know.
+    """
+    return f"{_PREFIX}{database} {fingerprint}"
+
+
+def rivals(snapshot: Snapshot, schema: str) -> frozenset[str]:
+    """Return the members that have other contractions than those of the announcement `schema`."""
+    database = schema.rpartition(" ")[0]
+    return frozenset(
+        name
+        for announced, names in groups.grouped(snapshot, _schemas).items()
+        if any(other != schema and other.rpartition(" ")[0] == database for other in announced)
+        for name in names
+    )
+
+
+def awaited_schemas(snapshot: Snapshot) -> frozenset[str]:
+    """Return the announcements of the members that wait for a contraction."""
+    return frozenset[str]().union(*groups.grouped(snapshot, _awaited))
+
+
+def valid_bakes(snapshot: FormedSnapshot, now_ms: int) -> Mapping[str, SchemaBake]:
+    """Return the stored entries that still count, by their announcements."""
+    bakes, oldest_ms = snapshot.record.schema_bakes, now_ms - _valid_ms(snapshot)
+    watched = [bake for bake in bakes if bake.renewed_at_ms > oldest_ms]  # mutant: R67 unwatched
+    # mutant: R67 rollback
+    return {bake.schema: bake for bake in watched if not rivals(snapshot, bake.schema)}
+
+
+def due_schema_bakes(snapshot: FormedSnapshot, now_ms: int) -> tuple[SchemaBake, ...]:
+    """Return the entries that the cluster record should have now."""
+    stored, due = valid_bakes(snapshot, now_ms), []
+    awaited = awaited_schemas(snapshot) if bake_ms(snapshot) else frozenset()
+    for schema in sorted(stored.keys() | {one for one in awaited if not rivals(snapshot, one)}):
+        bake = stored.get(schema)
+        began_ms, acting = bake.began_at_ms if bake else None, snapshot.record.acting
+        was_ended = bake is not None and bake.ended_at_ms > 0
+        found = due_beginning(snapshot, acting, began_ms, now_ms, was_ended=was_ended)
+        if found.since_ms is None:
+            continue
+        if bake is None or found.since_ms != began_ms:
+            due.append(SchemaBake(schema, now_ms, now_ms, setback=found.setback))
+        elif schema in awaited and now_ms >= _renewal_ms(snapshot, bake):
+            due.append(replace(bake, renewed_at_ms=now_ms))
+        else:
+            due.append(bake)
+    return tuple(due)
+
+
+def schema_deadlines_ms(snapshot: FormedSnapshot) -> Iterator[int]:
+    """Yield the times at which the master renews or removes an entry."""
+    for bake in snapshot.record.schema_bakes:
+        yield _renewal_ms(snapshot, bake)
+        yield bake.renewed_at_ms + _valid_ms(snapshot)
+
+
+def _valid_ms(snapshot: Snapshot) -> int:
+    return max(bake_ms(snapshot) // 2, _VALID_MS_MIN)
+
+
+def _renewal_ms(snapshot: Snapshot, bake: SchemaBake) -> int:
+    return bake.renewed_at_ms + _valid_ms(snapshot) // _RENEWALS
+
+
+def _schemas(member: Member) -> frozenset[str]:
+    return frozenset(key for key in member.steps if key.startswith(_PREFIX))
+
+
+def _awaited(member: Member) -> frozenset[str] | None:
+    return _schemas(member) if member.awaits_contraction else None

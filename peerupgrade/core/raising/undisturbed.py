@@ -1,0 +1,159 @@
+"""Since when a release has run undisturbed: the one rule behind every bake time (R50, R58, R69).
+
+Theory of operation: four steps cannot be taken back. They are a raise, a new protocol level, the
+end of a rollout and a contraction. Each waits until all members have had what it needs for a whole
+bake time, so each has its own beginning in the store. Only this module decides what that beginning
+is still worth:
+
+    an unhealthy program         No time counts until it is healthy again.
+    requests that mostly fail    No time counts until they mostly succeed again.
+    a crash loop                 The time counts from its latest crash.
+
+The store cannot see why a process has vanished, so one crash proves nothing. Neither do many at
+once, as when a machine with all its workers is lost. What marks a crash loop is the succession: a
+member that was started after a crash soon crashes, too.
+
+Crashes and failed requests can have causes outside the release, so `bake end` overrules them. A
+health check is the program's own word, and is not overruled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Set as AbstractSet
+from operator import attrgetter
+
+from msgspec import Struct
+
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import Crash, Member, MembershipState, crash_of
+from peerupgrade.core.model.notes import HealthWait
+from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
+
+_bake_ms = attrgetter("bake_ms")
+
+
+class Undisturbed(Struct, frozen=True):
+    """The answer of the rule.
+
+    Attributes:
+        since_ms: The time on the store's clock from which the bake time counts; None if no time
+            counts now.
+        setback: The disturbance that has cost time; "" if there is none.
+    """
+
+    since_ms: int | None
+    setback: str = ""
+
+
+def bake_ms(snapshot: Snapshot, strategy: Strategy | None = None) -> int:
+    """Return the length of the bake time: the longest that a member or `strategy` asks for."""
+    of_members = max(groups.grouped(snapshot, _bake_ms), default=0)
+    return max(of_members, strategy.bake_ms if strategy is not None else 0)
+
+
+def undisturbed(
+    snapshot: Snapshot,
+    release: Version,
+    began_ms: int,
+    *,
+    was_ended: bool = False,
+    ignored: AbstractSet[str] = frozenset(),
+) -> Undisturbed:
+    """Return since when a release has run undisturbed, if all members have had it since `began_ms`.
+
+    `was_ended` says that an operator has ended the bake time. The members in `ignored` are those
+    that a rollout has left out.
+    """
+    if unhealthy := unhealthy_programs(snapshot) - ignored:  # mutant: R50 unhealthy
+        return Undisturbed(None, f"{groups.join_members(snapshot, unhealthy)} turned unhealthy")
+    if was_ended:
+        return Undisturbed(began_ms)
+    if failing := failing_requests(snapshot, ignored):  # mutant: R69
+        return Undisturbed(None, failing)
+    crash = _repeated_crash(snapshot, release, bake_ms(snapshot))
+    if crash is not None and began_ms < crash.at_ms:  # mutant: R58
+        setback = f"{crash.installed} keeps crashing, most recently on {crash.id}"
+        return Undisturbed(crash.at_ms, setback)
+    return Undisturbed(began_ms)
+
+
+def due_beginning(
+    snapshot: Snapshot,
+    release: Version,
+    began_ms: int | None,
+    now_ms: int,
+    *,
+    was_ended: bool = False,
+) -> Undisturbed:
+    """Return the beginning that the master should store in place of `began_ms`, which may be None.
+
+    A bake time begins only when all members are ready. After a crash it begins now, because the
+    release may not have run at all since then.
+    """
+    found = undisturbed(snapshot, release, began_ms or 0, was_ended=was_ended)
+    if found.since_ms is None:
+        return found
+    if began_ms is None:
+        return Undisturbed(None if unready_members(snapshot) else now_ms)
+    is_set_back = began_ms < found.since_ms <= now_ms  # the store's clock may have jumped back
+    return Undisturbed(now_ms, found.setback) if is_set_back else Undisturbed(began_ms)
+
+
+def unhealthy_programs(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members whose program has to be healthy, and is known not to be."""
+    return groups.names_where(snapshot, _is_unhealthy)
+
+
+def unready_members(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that are away, or whose program is starting or unhealthy."""
+    return groups.names_where(snapshot, _is_not_ready)
+
+
+def failing_requests(snapshot: Snapshot, ignored: AbstractSet[str] = frozenset()) -> str:
+    """Say on which members most requests fail, with the counts; "" if there is no such member."""
+    names = groups.names_where(snapshot, _is_failing) - ignored
+    if not names:
+        return ""
+    reports = [snapshot.members[name].process for name in names]
+    failed, answered = sum(one.failed for one in reports), sum(one.answered for one in reports)
+    return f"{failed} of {answered} requests have failed on {groups.join_members(snapshot, names)}"
+
+
+def _repeated_crash(snapshot: Snapshot, oldest: Version, within_ms: int) -> Crash | None:
+    """Return the latest crash in a crash loop of the release `oldest` or a newer one; or None.
+
+    That is the crash of a member that ran for less than `within_ms`, and was started after another
+    member with its release had crashed.
+    """
+    # A member is excluded up to one lease after its own has ended, and a raise must not slip in.
+    lapsed = groups.members_where(snapshot, _has_lapsed, snapshot.now_ms)  # mutant: R58 lapsed
+    noted = (*snapshot.crashes, *(crash_of(member, snapshot.now_ms) for member in lapsed))
+    crashes = [crash for crash in noted if crash is not None and crash.installed >= oldest]
+    first_ms = min((crash.seen_at_ms for crash in crashes), default=0)
+    repeated = [  # mutant: R58 once, R58 old
+        crash
+        for crash in crashes
+        if crash.joined_at_ms > first_ms and crash.seen_at_ms < crash.joined_at_ms + within_ms
+    ]
+    return max(repeated, key=lambda crash: crash.at_ms, default=None)
+
+
+def _has_lapsed(now_ms: int, member: Member) -> bool:
+    return member.has_lease_ended(now_ms)
+
+
+def _is_failing(member: Member) -> bool:
+    return member.process.failed > 0
+
+
+def _is_unhealthy(member: Member) -> bool:
+    return holds_acting_version(member) and is_unhealthy(member)
+
+
+def _is_not_ready(member: Member) -> bool:
+    only_awaits_bake = member.health is not None and member.health.waits_for is HealthWait.BAKE
+    is_away = member.membership is MembershipState.AWAY
+    return is_away or (holds_acting_version(member) and not only_awaits_bake)

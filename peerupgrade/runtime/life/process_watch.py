@@ -1,0 +1,176 @@
+"""Tells the cluster whether this process has started, whether it works, and how it ends.
+
+These are the only facts about an embedded node's own program that count for the verdict on its
+release, apart from its health checks. `core/raising/undisturbed.py` draws the conclusions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.exit_status import is_exiting_with_error, watch_exits
+from peerupgrade.adapters.threads import running_loop
+from peerupgrade.core.membership.knowledge import Membership
+from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, ProgramState
+from peerupgrade.core.messages.replies import SnapshotRead
+from peerupgrade.core.messages.requests import Leave, ReadSnapshot
+from peerupgrade.core.model.member import ProcessReport, StartupNeed
+from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.startup import SLOW_S, possible_need
+
+_log = logging.getLogger("peerupgrade")
+
+_LOOK_S, _SLOW_LOOK_S, _REPORT_S = 0.5, 2.0, 1.0
+_LETS_GO = {
+    None: "It holds the acting version back",
+    StartupNeed.HOOKS: "It may be waiting for a `before` hook, so those may run now",
+    StartupNeed.RAISE: "It may be waiting for the new version, so that may become active now",
+}
+
+
+class ProcessWatch:
+    """Watches the process during one run of its node."""
+
+    def __init__(self, declared: Declaration, started: Started) -> None:
+        self._declared, self._startup = declared, declared.startup
+        self._started, self._membership = started, started.core.membership
+        self._is_timed = self._is_ending = False
+        self._next_look_s = -inf
+        self._is_starting = started.core.supervision is not None
+        self._membership.process = self._report()  # for the admission
+
+    @property
+    def has_failed(self) -> bool:
+        """True if an end of the process at this moment is a crash, however orderly it is."""
+        return self._startup.is_pending or is_exiting_with_error() or self._report().failed > 0
+
+    def look(self) -> None:
+        """Call `update` now and then. The master's heartbeats make a timer unnecessary."""
+        if self._membership.now_s >= self._next_look_s:
+            self._next_look_s = self._membership.now_s + _LOOK_S
+            self._started.loop.call_soon(self.update)
+
+    def update(self) -> None:
+        """Tell the node what has changed. Any thread may call this."""
+        driver, startup = self._started.driver, self._startup
+        if driver.stopped.is_set():
+            return
+        if running_loop() is not self._started.loop:
+            with suppress(RuntimeError):  # the loop has just ended
+                self._started.loop.call_soon_threadsafe(self.update)
+            return
+        self._is_ending &= not startup.is_pending
+        if (report := self._report()) != self._membership.process:
+            driver.feed(ProcessSeen(report))
+        is_starting = startup.holds_back and report.startup_need is None
+        if is_starting != self._is_starting:
+            self._is_starting = is_starting
+            driver.feed(
+                ProgramChanged(ProgramState.STARTING if is_starting else ProgramState.STARTED)
+            )
+        if is_starting and not self._is_timed:
+            self._is_timed = True
+            driver.tasks.keep(self._time_startup)
+
+    def _report(self) -> ProcessReport:
+        told = self._membership.process
+        failed, answered = self._declared.answers.failures(self._started.ports.clock.now_s())
+        if 0 < failed < 2 * told.failed:  # each report wakes the master
+            failed, answered = told.failed, told.answered
+        need = self._startup.need if self._startup.holds_back else None
+        return ProcessReport(failed, answered, self._is_ending or servers.is_pool_child(), need)
+
+    # --- a slow startup ---------------------------------------------------------------------------
+
+    async def _time_startup(self) -> None:
+        startup, membership = self._startup, self._membership
+        await self._started.waiters.until(lambda: membership.operating is not None)
+        await asyncio.sleep(SLOW_S / 2)
+        startup.has_asked = False  # many startups ask once, and do not wait for another answer
+        await asyncio.sleep(SLOW_S / 2)
+        has_warned = False
+        while startup.holds_back:
+            need = await self._need()
+            if not startup.holds_back:
+                break
+            record = membership.record
+            is_upgrading = record and record.data and record.data < membership.config.installed
+            if need != startup.need or (is_upgrading and not has_warned):
+                startup.need, has_warned = need, True
+                _log.warning(
+                    "%s: The application has been starting for over %.0f s. %s. Migrations wait for"
+                    " node.startup_done(); a startup that needs them must call node.wait_migrated.",
+                    *(membership.config.id, SLOW_S, _LETS_GO[need]),
+                )
+                self.update()
+            await asyncio.sleep(_SLOW_LOOK_S)
+        self._is_timed = False
+
+    async def _need(self) -> StartupNeed | None:
+        startup, found = self._startup, None
+        if startup.need is not StartupNeed.RAISE:
+            with suppress(PeerUpgradeError):
+                reply = await self._started.ports.store.call(ReadSnapshot())
+                if isinstance(reply, SnapshotRead) and is_formed(reply.snapshot):
+                    watches = startup.has_asked or self._declared.application.switches.tell_program
+                    found = possible_need(reply.snapshot, watches_version=watches)
+        return startup.need if startup.need is StartupNeed.RAISE else found or startup.need
+
+    # --- the end ----------------------------------------------------------------------------------
+
+    def watch_end(self, are_children_idle: Callable[[], bool]) -> Callable[[], None]:
+        """Notice `sys.exit`, and an unhandled SIGTERM until the returned function is called."""
+        from peerupgrade.adapters.termination import before_termination  # it needs POSIX
+
+        if self._membership.config.bake_ms:
+            watch_exits()
+        return before_termination(
+            lambda: asyncio.run_coroutine_threadsafe(
+                self._terminated(are_children_idle), self._started.loop
+            )
+        )
+
+    async def announce_end(self) -> None:
+        """Tell the store that the process was asked to end, and may not stop its node first."""
+        if self.has_failed:
+            return
+        self._is_ending = True
+        self.update()
+        await self._wait_briefly(lambda: self._membership.registration.reported.process.may_vanish)
+
+    async def _terminated(self, are_children_idle: Callable[[], bool]) -> None:
+        """Say goodbye without stopping the node, whose guards would then refuse work."""
+        membership = self._membership
+        # A named node stays a member, as after any kill. Process 1 survives the signal.
+        if not membership.config.ephemeral or os.getpid() == 1 or not are_children_idle():
+            await self.announce_end()
+            return
+        await self._wait_briefly(lambda: leave_of(membership) is not None)
+        if (leave := leave_of(membership)) and membership.store_failed_s is None:
+            await self._started.ports.store.call(replace(leave, has_failed=self.has_failed))
+
+    async def _wait_briefly(self, reached: Callable[[], bool]) -> None:
+        def is_over() -> bool:
+            is_down = self._membership.store_failed_s is not None
+            return reached() or is_down or self._started.driver.stopped.is_set()
+
+        await finishes_within(self._started.waiters.until(is_over), _REPORT_S)
+
+
+def leave_of(membership: Membership) -> Leave | None:
+    """Return the request that would end a node's present registration, if it has one."""
+    if not membership.registration.registered or membership.record is None:
+        return None
+    return Leave(membership.config.id, membership.newest_incarnation, membership.record.generation)

@@ -1,0 +1,102 @@
+"""How a real process ends, and what its cluster makes of that."""
+
+import asyncio
+import signal
+import sys
+from subprocess import PIPE
+
+import pytest
+import pytest_asyncio
+
+from peerupgrade import Node, Settings
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.core.messages.requests import ReadSnapshot
+from peerupgrade.runtime.node import internals_of
+from tests.support.waiting import WAIT_S
+
+PROGRAM = """
+import asyncio, concurrent.futures, ctypes, multiprocessing, os, signal, sys, time, peerupgrade
+settings = peerupgrade.Settings(store=sys.argv[1], ephemeral=True, changes=[], lease_s=900)
+node = peerupgrade.Node(settings)
+
+def start():
+    node.start_in_thread()
+
+def stop_me():
+    print(flush=True)
+
+async def in_block(error):
+    async with node:
+        raise error
+
+async def left_running(error):
+    await node.start()
+    await node.wait_operating()
+    raise error
+
+def never_returns():  # unlike `time.sleep`, this call lets no Python handler run
+    mutex, lock = ctypes.create_string_buffer(128), ctypes.CDLL(None).pthread_mutex_lock
+    lock(mutex), stop_me(), lock(mutex)
+
+def exit_and_go_on():
+    try:
+        sys.exit(2)
+    except SystemExit:
+        pass
+
+def terminate_child():
+    child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(60,))
+    child.start(), child.terminate(), child.join()
+    assert child.exitcode == -15
+
+def pools(method):
+    context = multiprocessing.get_context(method)
+    with context.Pool(1) as pool, concurrent.futures.ProcessPoolExecutor(1, context) as executor:
+        pool.apply(start), executor.submit(start).result()
+
+if __name__ == "__main__":
+    exec(sys.argv[2])
+"""
+
+
+@pytest_asyncio.fixture
+async def witness(tmp_path):
+    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
+        settings = Settings(store=server.url, ephemeral=True, changes=[], quarantine_s=0)
+        async with Node(settings) as node:
+            yield node
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(
+    ("code", "status", "crashes"),
+    [
+        ("start(); sys.exit(1)", 1, 1),
+        ("start(); sys.exit('no database')", 1, 1),
+        ("start(); sys.exit(143)", 143, 0),
+        ("start(); exit_and_go_on()", 0, 0),
+        ("asyncio.run(in_block(SystemExit(3)))", 3, 1),
+        ("asyncio.run(left_running(SystemExit(3)))", 3, 1),
+        ("asyncio.run(left_running(SystemExit(0)))", 0, 0),
+        ("start(); assert signal.getsignal(15) == signal.SIG_DFL; never_returns()", -15, 0),
+        ("start(); terminate_child(); never_returns()", -15, 0),
+        ("node.expect_startup(); start(); never_returns()", -15, 1),
+        ("start(); signal.signal(15, lambda *_: sys.exit()); stop_me(); time.sleep(60)", 0, 0),
+        ("pools('spawn')", 0, 0),
+        ("pools('forkserver')", 0, 0),
+    ],
+)
+async def test_an_end_is_judged_and_leaves_no_member(witness, tmp_path, code, status, crashes):
+    (tmp_path / "program.py").write_text(PROGRAM)
+    words = (tmp_path / "program.py", witness.settings.store, code)
+    process = await asyncio.create_subprocess_exec(sys.executable, *words, stdout=PIPE)
+    try:
+        async with asyncio.timeout(WAIT_S):
+            if await process.stdout.readline():
+                process.send_signal(signal.SIGTERM)
+            assert await process.wait() == status
+    finally:
+        if process.returncode is None:
+            process.kill()
+    snapshot = (await internals_of(witness).started.ports.store.call(ReadSnapshot())).snapshot
+    assert (list(snapshot.members), len(snapshot.crashes)) == ([witness.settings.name], crashes)
