@@ -20,8 +20,8 @@ from peerupgrade.compat.names import EXPORTS, export
 if TYPE_CHECKING:
     from peerupgrade.api.client import Client
     from peerupgrade.core.explain.notifications import Notification
-    from peerupgrade.core.membership.health import Probing
     from peerupgrade.core.model.checks import Check
+    from peerupgrade.core.model.probing import Probing
     from peerupgrade.data.collection import Collection, Record
     from peerupgrade.errors import (
         ConfigError,
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
         DiskError,
         NodeError,
         NotFoundError,
+        OutageError,
         PeerUpgradeError,
         ProgramError,
         RefusedError,
@@ -61,6 +62,7 @@ __all__ = [
     "NodeError",
     "NotFoundError",
     "Notification",
+    "OutageError",
     "Peer",
     "PeerUpgradeError",
     "Probing",

@@ -161,6 +161,14 @@ class StaleVersionError(PeerUpgradeError):
     exit_code = ExitCode.NOT_SETTLED
 
 
+class OutageError(StaleVersionError, UnavailableError):
+    """When: a node may not write, because its store is down or has not confirmed it again yet.
+
+    State after: nothing was written. What to do: try again later. It is both an `UnavailableError`
+    and a `StaleVersionError`.
+    """
+
+
 class ConflictError(PeerUpgradeError):
     """When: a record has changed since it was read. State after: nothing was written.
 

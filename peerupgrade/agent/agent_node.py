@@ -67,7 +67,6 @@ class AgentNode(Node):
         role = self._internals.role
         role.has_own_program, role.continues, role.read_store = False, continues, read_store
         self._internals.application.output = OUTPUT_LOG.newer
-        self._internals.after_start.append(self._start_tasks)
         self._read_labels: ReadLabels | None = None
         self._read: Mapping[str, str] = {}  # labels with the values that were read last
         self.drains_to_stop = False
@@ -112,7 +111,9 @@ class AgentNode(Node):
         """Set the receivers of notifications, such as a webhook or a command."""
         self._internals.role.receivers = receivers
 
-    def _start_tasks(self) -> None:
+    async def start(self) -> None:
+        """Start the node, and the tasks that only an agent has."""
+        await super().start()
         started = self._internals.started
 
         def look_up() -> Iterable[ConfigError]:

@@ -26,7 +26,7 @@ from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.observers import needs_caretaker
 from peerupgrade.core.membership.config import NodeConfig
-from peerupgrade.core.membership.health import Prober, Probing, Supervision
+from peerupgrade.core.membership.health import Prober, Supervision
 from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.session import Session
@@ -45,6 +45,7 @@ from peerupgrade.core.messages.broadcasts import (
 from peerupgrade.core.messages.effects import Effect, PersistedState, Requester, Timer
 from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
+    CallbacksChanged,
     ChecksMeasured,
     ContractedEarly,
     ContractionWaits,
@@ -81,6 +82,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.rollout.judgement import Judgement
@@ -288,10 +290,32 @@ class NodeCore:
                 return self.session.follower.switched(now, attempt)
             case SwitchFailed(attempt, error):
                 return self.session.follower.switch_failed(now, attempt, error)
-            case Start() | InstalledChanged() | DetailsChanged() | SetAway() | Resign() | Stop():
+            case (
+                Start()
+                | InstalledChanged()
+                | DetailsChanged()
+                | CallbacksChanged()
+                | SetAway()
+                | Resign()
+                | Stop()
+            ):
                 return self._command(now, event)
             case _:
                 return self._handle_result(now, event)
+
+    def _callbacks_changed(self, now: float, found: CallbacksChanged) -> list[Effect]:
+        effects: list[Effect] = []
+        self.checks = self.judgement.checks = found.checks
+        if found.probing is not None:
+            self.prober.probing = found.probing
+            effects += self.prober.reset()
+        if found.collections != self.converter.formats:
+            self.converter.formats = found.collections
+            effects += self.converter.reconcile(now, None, None)  # `handle` starts it over
+        if found.steps != self.master.hooks.available:
+            self.master.hooks.available = found.steps
+            effects += self.master.read_again(now) if self.master.epoch else []
+        return effects + self.session.callbacks_changed(now, found)
 
     def _handle_result(
         self,
@@ -337,7 +361,15 @@ class NodeCore:
                 assert_never(event)
 
     def _command(
-        self, now: float, event: Start | InstalledChanged | DetailsChanged | SetAway | Resign | Stop
+        self,
+        now: float,
+        event: Start
+        | InstalledChanged
+        | DetailsChanged
+        | CallbacksChanged
+        | SetAway
+        | Resign
+        | Stop,
     ) -> list[Effect]:
         match event:
             case Start():
@@ -346,6 +378,8 @@ class NodeCore:
                 if event.gossip and self.gossip is not None:
                     self.gossip.move(now, event.gossip, self.config.loopback)
                 return self.session.details_changed(now, event)
+            case CallbacksChanged():
+                return self._callbacks_changed(now, event)
             case InstalledChanged(installed, lowest):
                 known = (self.membership.config.installed, self.membership.config.lowest)
                 probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i

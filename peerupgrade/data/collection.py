@@ -46,6 +46,7 @@ from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import (
     ConflictError,
     DataError,
+    OutageError,
     ServerRefusesError,
     StaleVersionError,
     UnavailableError,
@@ -102,6 +103,8 @@ class Access:
             again, and returns whether another attempt makes sense. Its arguments are the node's
             identity in the refused write (None if nothing was sent), and the store's reason.
         obstacle: Returns why the node may not write now, or "" if that is unknown.
+        registered: Is called with the name of a collection and its new format.
+        is_outage: Tells whether only the store keeps the node from writing.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
@@ -111,6 +114,8 @@ class Access:
     keeps_types: Callable[[], bool] = lambda: True
     catch_up: Callable[[Origin | None, str], Awaitable[bool]] = _never
     obstacle: Callable[[], str] = lambda: ""
+    registered: Callable[[str, Version], None] = lambda _collection, _format: None
+    is_outage: Callable[[], bool] = lambda: False
 
 
 class Collection:
@@ -139,7 +144,7 @@ class Collection:
     ) -> None:
         """Register the data format that release `version` introduced.
 
-        Register all formats before the node starts, beginning with the oldest.
+        Register all formats together, beginning with the oldest.
 
         Args:
             version: The release that introduced the format.
@@ -154,6 +159,7 @@ class Collection:
             ConfigError: The format is not newer than the previous one, or has no upgrade.
         """
         self.formats.register(version, encode, decode, upgrade, downgrade)
+        self._access.registered(self.name, self.formats.versions[-1])
 
     @property
     def active_format(self) -> str:
@@ -315,7 +321,8 @@ class Collection:
                 )
             case Stale(reason):
                 cause = _STALE_CAUSES.get(reason, _SERVER_BEHIND)
-                raise StaleVersionError(
+                is_outage = reason != "acting" and self._access.is_outage()
+                raise (OutageError if is_outage else StaleVersionError)(
                     f"node {origin.id!r} can no longer write at {operating}: {cause}",
                     hint=_RETRY,
                 )
@@ -392,7 +399,8 @@ class Collection:
         if writer is None:
             obstacle = self._access.obstacle()
             why = f" ({obstacle})" if obstacle else ""
-            raise StaleVersionError(f"the node does not operate now{why}", hint=_RETRY)
+            kind = OutageError if self._access.is_outage() else StaleVersionError
+            raise kind(f"the node does not operate now{why}", hint=_RETRY)
         return writer
 
     def _record(self, key: str, stored: StoredDocument) -> Record:

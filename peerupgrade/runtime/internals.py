@@ -38,7 +38,6 @@ class Internals:
         self.versions = declared.versions
         self.role = declared.role
         self.before_start = declared.before_start
-        self.after_start = declared.after_start
         self.after_input = declared.after_input
         self.answers = declared.answers
         self.process = process

@@ -22,13 +22,13 @@ from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.compat.node import OldNode, old_arguments
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
-from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.membership.serving import (
     UNKNOWN,
 )
 from peerupgrade.core.model.checks import Check
-from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.member import StartupNeed
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
@@ -71,9 +71,11 @@ _RunStep = TypeVar("_RunStep", bound=RunStep)
 class Node(OldNode):
     """One member of a cluster, embedded in a Python program.
 
-    Use it as an asynchronous context manager, or call `start` and `stop`. Register data formats and
-    callbacks before it starts. It can be started again after it was stopped, also in another event
-    loop.
+    Use it as an asynchronous context manager, or call `start` and `stop`. It can be started again
+    after it was stopped, also in another event loop.
+
+    Register data formats and callbacks before it starts, or in the application's startup. Later
+    ones take effect, too, but the node logs an error if their upgrade has gone by meanwhile.
 
     Args:
         settings: The node's name, cluster, installed version and other settings.
@@ -472,8 +474,7 @@ class Node(OldNode):
     def collection(self, name: str, *, plain: bool = False) -> Collection:
         """Return the collection of shared data that has this name.
 
-        A collection is a key-value set of records that all nodes can read and write. Register its
-        formats before the node starts.
+        A collection is a key-value set of records that all nodes can read and write.
 
         Args:
             name: The name, which is the same on all nodes.
@@ -498,12 +499,14 @@ class Node(OldNode):
 
         This includes the first version (`previous` is None) and each time that the node resumes
         serving. If the callback fails, the node stays at the previous version, reports the error
-        and retries. The callback may be asynchronous.
+        and retries. The callback may be asynchronous, and writes to collections in the format of
+        `version`. If the node serves already, a new callback is soon called for its version.
 
         Raises:
             ConfigError: The argument is not a function.
         """
         self._application.switches.on_acting(callback)
+        self._process.run.registered()
         return callback
 
     def before(self, version: str, *, name: str = "") -> Register:
@@ -521,7 +524,7 @@ class Node(OldNode):
         Raises:
             ConfigError: The name cannot be used, or another hook of the version has it.
         """
-        return self._application.hooks.register(HookPhase.BEFORE, version, name)
+        return self._application.hooks.register(HookPhase.BEFORE, version, name, self._hook_added)
 
     def migration(self, version: str, *, name: str = "", last: bool = False) -> Register:
         """Decorator: run `hook(context)` once after all members have switched to `version`.
@@ -539,7 +542,12 @@ class Node(OldNode):
             last: Whether to run it after all other migrations of the version, because it removes
                 old data.
         """
-        return self._application.hooks.register(HookPhase.MIGRATION, version, name, last=last)
+        return self._application.hooks.register(
+            HookPhase.MIGRATION, version, name, self._hook_added, last=last
+        )
+
+    def _hook_added(self, hook: HookState) -> None:
+        self._process.run.hook_registered(hook)
 
     @old_arguments(look="is_done")
     def on_turn(
@@ -567,6 +575,7 @@ class Node(OldNode):
 
         def register(run: _RunStep) -> _RunStep:
             self._application.turns.register(step, run, is_done)
+            self._process.run.registered()
             return run
 
         return register
@@ -575,13 +584,14 @@ class Node(OldNode):
         """Decorator: get a new store URL from `read_store()` if the store refuses the password.
 
         This lets you change the password, or use tokens that expire, while the program runs.
-        Register the function before the node starts. If it fails, it is asked again later.
+        If the function fails, it is asked again later.
 
         Raises:
             ConfigError: The argument is not a function.
         """
         check_callback("on_refused_password", read_store)
         self._declared.role.read_store = read_store
+        self._process.run.registered()
         return read_store
 
     def on_health(self, check: _HealthCheck, probing: Probing = _DEFAULT_PROBING) -> _HealthCheck:
@@ -600,6 +610,7 @@ class Node(OldNode):
             ConfigError: Another check has a different `probing`.
         """
         self._application.health_checks.register(check, probing)
+        self._process.run.registered(probing)
         return check
 
     def on_check(self, check: Check) -> Callable[[_Measure], _Measure]:
@@ -617,6 +628,7 @@ class Node(OldNode):
 
         def register(measure: _Measure) -> _Measure:
             self._application.upgrade_checks.register(check, measure)
+            self._process.run.registered()
             return measure
 
         return register
@@ -650,6 +662,7 @@ class Node(OldNode):
                 "on_notification already has a callback", hint="let one function call the others"
             )
         self._declared.role.receivers = (Notifying(callback, events, blocked_s),)
+        self._process.run.registered()
         return callback
 
     def installed_changed(self, installed: str, lowest_supported: str | None = None) -> None:

@@ -14,8 +14,9 @@ from functools import partial
 from hashlib import blake2b
 from random import Random
 
-from peerupgrade.core.membership.health import Probing, Supervision
+from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.sim.faults import (
     CRASH_LOOP,
     CUT_OFF,

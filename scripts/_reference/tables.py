@@ -215,7 +215,7 @@ def _errors() -> str:
         ]
 
     def rows() -> Iterator[tuple[str, ...]]:
-        for kind in kinds[1:]:
+        for kind in dict.fromkeys(kinds[1:]):  # a class may have two bases
             match = _ERROR.match(getdoc(kind) or "")
             assert match, f"{kind.__name__} does not say when it is raised"
             yield f"`{kind.__name__}`", *(" ".join(part.split()) for part in match.groups())

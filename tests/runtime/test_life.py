@@ -129,7 +129,7 @@ def test_a_node_leaves_by_itself_after_a_signal_has_cancelled_all_tasks(cluster,
 def test_stop_thread_ends_a_start_that_still_waits_and_calls_of_run_sync(cluster):
     settings = Settings(name="a", installed="1.0", listen="", bootstrap_expect=2, quarantine_s=0)
     node, connected = Node(settings, connect=cluster.connect), threading.Event()
-    node._internals.after_start.append(connected.set)
+    node._internals.after_input.append(connected.set)
     with ThreadPoolExecutor() as threads:
         threads.submit(node.start_in_thread)
         assert connected.wait(WAIT_S)

@@ -38,7 +38,7 @@ class Access:
     """
 
     def __init__(self, url: StoreUrl, read_url: Callable[[], str] | None = None) -> None:
-        self._read_url, self._failure = read_url, ""
+        self.read_url, self._failure = read_url, ""
         self._set(url)
         self.names = HostNames()
         self.sentinels = Sentinels(lambda: self.url, self.names)
@@ -52,11 +52,11 @@ class Access:
 
         A URL that names another store is ignored.
         """
-        if self._read_url is None:
+        if self.read_url is None:
             return False
         try:
             with boundary():
-                new_url = parse_store_url(self._read_url())
+                new_url = parse_store_url(self.read_url())
         except Exception as error:  # noqa: BLE001 - the next connection asks again
             failure = masked(f"{type(error).__name__}: {error}")
             if failure != self._failure:

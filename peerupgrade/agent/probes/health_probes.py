@@ -17,7 +17,7 @@ import msgspec
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.command_line import command_label
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.core.membership.health import Probing
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.reading import bounded
 from peerupgrade.reading.texts import decode, plain

@@ -23,7 +23,7 @@ After the program was replaced, its health is unknown and pending probes are ign
 from __future__ import annotations
 
 from dataclasses import dataclass
-from math import floor, inf
+from math import inf
 
 from msgspec import Struct
 
@@ -34,7 +34,7 @@ from peerupgrade.core.messages.inputs import Probed, ProcessSeen, ProgramChanged
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState
-from peerupgrade.core.model.old_names import FormerDataclass
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.wording.sentences import explained
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
@@ -42,35 +42,6 @@ STEADY_S = 60.0  # a program that ran for this long did not exit soon after its 
 _DRAINED = "it was drained for a planned stop, and its undrain step has not succeeded yet"
 _NOTE_CHARS_MAX = 400
 _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
-
-
-class Probing(FormerDataclass, frozen=True):
-    """Settings of the health probes, the requests or commands that test if a program works.
-
-    Attributes:
-        interval_s: Seconds from one answer to the next probe.
-        timeout_s: Seconds after which an unanswered probe has failed.
-        failures: Consecutive failures that make the program unhealthy.
-        successes: Consecutive successes that make it healthy.
-        wait_s: The seconds that the program may take to become healthy after a node upgrade.
-        window: How many of the latest probes count for `ratio`.
-        ratio: The required share of successes among those probes, from 0 to 1.
-        required: Whether the acting version may rise only while the program is healthy.
-    """
-
-    interval_s: float = 5.0
-    timeout_s: float = 2.0
-    failures: int = 3
-    successes: int = 1
-    wait_s: float = 600.0
-    window: int = 10
-    ratio: float = 0.8
-    required: bool = False
-
-    @property
-    def failures_tolerated(self) -> int:
-        """How many of the last `window` health probes may fail while the program stays healthy."""
-        return floor(self.window * (1 - self.ratio) + 1e-9)
 
 
 class Supervision(Struct, frozen=True):

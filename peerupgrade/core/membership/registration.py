@@ -355,7 +355,10 @@ class Registration:
 
 
 def _is_outdated(request: Admit, config: NodeConfig) -> bool:
-    """True if the node's versions, address or labels have changed since it asked to join."""
+    """True if what the node announces, such as its versions, has changed since it asked to join."""
+    registered = (config.hooks_announced, config.collections, config.prepares)
+    if (request.steps, request.collections, request.prepares) != registered:
+        return True
     sent = (request.installed, request.lowest, request.address, request.labels, request.gossip)
     return sent != (config.installed, config.lowest, config.address, config.labels, config.gossip)
 

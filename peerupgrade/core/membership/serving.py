@@ -79,6 +79,12 @@ def is_held_out(membership: Membership) -> bool:
     return membership.rule not in _HARMLESS_RULES
 
 
+def needs_only_store(membership: Membership) -> bool:
+    """True if nothing but a store that is down, or has just returned, can hinder this node."""
+    is_willing = membership.state in (*_UNCONFIRMED_STATES, NodeState.OPERATING)
+    return bool(membership.store_failure) or (is_willing and not is_held_out(membership))
+
+
 def _chooses_availability(membership: Membership) -> bool:
     if not membership.config.ephemeral:
         return False

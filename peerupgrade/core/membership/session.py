@@ -19,7 +19,7 @@ from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.switching import reason_to_stop
 from peerupgrade.core.messages.effects import Effect, Emit, Stopped, Timer
-from peerupgrade.core.messages.inputs import DetailsChanged, InstalledChanged
+from peerupgrade.core.messages.inputs import CallbacksChanged, DetailsChanged, InstalledChanged
 from peerupgrade.core.messages.replies import (
     Admitted,
     Attached,
@@ -204,6 +204,25 @@ class Session:
         # R26: a member that is away is admitted, and so shows the details, when it returns.
         if registration.registered and registration.member_state is not MembershipState.AWAY:
             registration.request_admission()
+        return self.follower.request_next(now)
+
+    def callbacks_changed(self, now: float, found: CallbacksChanged) -> list[Effect]:
+        """Announce the hooks, formats and steps that the program has now.
+
+        An admission is sent before any report. So the master knows the hooks of a startup before it
+        learns that the startup is over.
+        """
+        own, before = self._own, self._own.config
+        own.config = replace(
+            before,
+            steps=found.steps,
+            collections=found.collections,
+            installs=found.installs,
+            restarts=found.restarts,
+            prepares=found.prepares,
+        )
+        if own.config != before and own.registration.member_state is not MembershipState.AWAY:
+            own.registration.request_admission()
         return self.follower.request_next(now)
 
     def set_away(

@@ -19,9 +19,10 @@ from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Conversion
-from peerupgrade.core.model.checks import Sample
+from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.member import ProcessReport
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.versions import Version
 
 
@@ -272,6 +273,21 @@ class DetailsChanged(Struct, frozen=True):
     gossip: str | None = None
 
 
+class CallbacksChanged(Struct, frozen=True):
+    """The program has registered something since its node started; see `NodeConfig`.
+
+    `probing` is None unless a health check is new, which voids the results of earlier probes.
+    """
+
+    steps: Mapping[str, frozenset[Version]]
+    collections: Mapping[str, tuple[Version, ...]]
+    installs: bool
+    restarts: bool
+    prepares: bool
+    checks: tuple[Check, ...]
+    probing: Probing | None
+
+
 class SetAway(Struct, frozen=True):
     """Take the node out of service while its software is replaced, or let it serve again."""
 
@@ -320,6 +336,7 @@ Input: TypeAlias = (
     | Start
     | InstalledChanged
     | DetailsChanged
+    | CallbacksChanged
     | SetAway
     | Resign
     | Stop

@@ -20,7 +20,9 @@ from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.messages.inputs import CallbacksChanged
 from peerupgrade.core.model.networks import network_of
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
@@ -81,7 +83,6 @@ class Declaration:
         standalone: Answers the gates and collections of a standalone node; otherwise None.
         startup, answers: What is known of the application's startup and requests in this process.
         before_start: Functions that are awaited first in each start, and may still register hooks.
-        after_start: Functions that are called at the end of each start.
         after_input: Functions that are called whenever the state of the node may have changed.
     """
 
@@ -99,7 +100,6 @@ class Declaration:
         self.role = Role()
         self.startup, self.answers = Startup(), Answers()
         self.before_start: list[Callable[[], Awaitable[None]]] = []
-        self.after_start: list[Callable[[], None]] = []
         self.after_input: list[Callable[[], None]] = []
         self.standalone: Standalone | None = None
         if settings.standalone:
@@ -145,12 +145,30 @@ class Declaration:
         self.settings = dataclasses.replace(self.settings, name=name)
         self.config = replace(self.config, id=name)
 
+    @property
+    def runs_hooks(self) -> bool:
+        """Whether the node takes part in running hooks and contractions."""
+        return not (self.settings.observer or self.settings.standalone)
+
+    def callbacks(self, probing: Probing | None = None) -> CallbacksChanged:
+        """Return what the core must know about the things that the program has registered."""
+        application = self.application
+        return CallbacksChanged(
+            steps=application.steps if self.runs_hooks else application.announced_databases,
+            collections={name: formats.versions for name, formats in application.formats.items()},
+            installs=application.turns.installs,
+            restarts=application.turns.restarts,
+            prepares=application.turns.prepares,
+            checks=application.upgrade_checks.all,
+            probing=probing,
+        )
+
     async def make_core(self, ports: Ports) -> NodeCore:
         """Return a new core for a node that has opened these ports."""
         settings, application, role = self.run_settings, self.application, self.role
         gossiping = await self._gossip_config(ports.transport)
+        callbacks = self.callbacks()
         has_startup = self.startup.is_expected
-        runs_hooks = not (settings.observer or settings.standalone)
         config = replace(
             self.config,
             joins=role.joins,
@@ -159,11 +177,11 @@ class Declaration:
             continues=role.continues,
             takes_over=role.takes_over,
             has_lasting_switches=role.has_lasting_switches,
-            collections={name: formats.versions for name, formats in application.formats.items()},
-            steps=application.steps if runs_hooks else application.announced_databases,
-            installs=application.turns.installs,
-            restarts=application.turns.restarts,
-            prepares=application.turns.prepares,
+            collections=callbacks.collections,
+            steps=callbacks.steps,
+            installs=callbacks.installs,
+            restarts=callbacks.restarts,
+            prepares=callbacks.prepares,
             gossip=gossiping.address if gossiping else "",
             loopback=loopback_id(),
             is_new_cluster=ports.is_new_cluster,
@@ -181,7 +199,7 @@ class Declaration:
             pace=Pace(full=settings.conversion_pace == "full"),
             probing=application.health_checks.probing,
             supervision=Supervision(healthy_after_s=0.0) if has_startup else role.supervision,
-            checks=application.upgrade_checks.all,
+            checks=callbacks.checks,
             gossiping=gossiping,
         )
 

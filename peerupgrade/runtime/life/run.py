@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AsyncExitStack
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
@@ -18,13 +18,16 @@ from msgspec.structs import replace
 from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.posix import require_posix
+from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
     Stop,
 )
+from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.versions import Behaviour
+from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.data.types import TYPES_LEVEL
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.driving.driver import Driver
@@ -42,6 +45,7 @@ from peerupgrade.runtime.life.sign_off import sign_off
 from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.life.states import TRANSITIONS, State, Trigger
 from peerupgrade.runtime.life.stop_at_end import StopAtEnd
+from peerupgrade.runtime.life.too_late import report_missed_format, report_missed_hook
 from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
 from peerupgrade.runtime.operators.serving import Listening, serve
 from peerupgrade.runtime.program.guards import (
@@ -56,6 +60,8 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations
 
 _log = logging.getLogger("peerupgrade")
+
+_FORMATS_S = 0.25
 
 
 class Run:
@@ -94,7 +100,10 @@ class Run:
         self._resources, self._http = AsyncExitStack(), AsyncExitStack()
         self._children: Children | None = None
         self._reaper: Reaper | None = None
-        self._is_awaited = self._are_databases_prepared = False
+        self._links: Sequence[RedisLink] = ()
+        self._first_record: ClusterRecord | None = None  # of a cluster that has formed
+        self._is_awaited = self._notifies = False
+        self._databases_prepared = 0
         self._preparing = asyncio.Lock()
         self._lacks_types = False  # the cluster was last seen below the protocol level for them
 
@@ -153,6 +162,7 @@ class Run:
             notifier_class()
         more = () if role.read_store is None else (role.read_store,)
         ports, links = await self._resources.enter_async_context(declared.connect(settings, *more))
+        self._links = links
         core = await declared.make_core(ports)
         # The process that made the memory may restart its node much later, when it is outdated.
         if self._parent and self._memory and (told := self._memory.recall()):
@@ -175,7 +185,7 @@ class Run:
                 guards=self.guards,
                 waiters=waiters,
                 event_log=self.events,
-                receivers=role.receivers,
+                receivers=lambda: role.receivers,
             )
 
         conditions = NodeConditions(core, driver, waiters, ports, settings)
@@ -190,18 +200,13 @@ class Run:
                 are_children_idle = partial(self._are_children_drained, None)
                 self._resources.callback(self.watch.watch_end(are_children_idle))
         driver.start()
-        for wanted in declared.role.receivers:
-            driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
         if transport is not None:
             await transport.start(driver.receive_packet)
         if isinstance(transport, GossipLink) and follows_store(declared.run_settings):
             driver.spawn(_register_gossip(transport, driver, started.core.config.gossip))
         if declared.role.has_own_program:
             self.stop_at_end = StopAtEnd(self.stop, declared.run_settings.stop_timeout_s)
-        if declared.application.databases:
-            driver.tasks.keep(partial(self._prepare_unasked, started))
-        for callback in declared.after_start:
-            callback()
+        self._serve_callbacks(started)
 
     async def wait_operating(self, started: Started, *, patient: bool) -> None:
         """Wait until the program may serve, as `Node.wait_operating` describes."""
@@ -210,25 +215,24 @@ class Run:
         self._is_awaited = True
         await conditions.wait_operating(timeout_s, patient=patient)
         await self._prepare_databases(started)
+        self._is_awaited = False
         is_judged = declared.startup.is_expected or declared.application.health_checks.probing
         if declared.role.has_own_program and not is_judged:
             await conditions.wait_lone_raise()  # mutant: lone raise
 
     async def _prepare_unasked(self, started: Started) -> None:
-        """Prepare the databases of a program that never waits for its admission."""
+        """Prepare the databases of a program that does not wait for its admission."""
         await started.waiters.until(lambda: started.core.membership.operating is not None)
         if not self._is_awaited:
             await self._prepare_databases(started)
 
     async def _prepare_databases(self, started: Started) -> None:
-        databases = self._declared.application.databases
         async with self._preparing:
-            if self._are_databases_prepared:
-                return
+            databases = self._declared.application.databases[self._databases_prepared :]
             for database in databases:
                 await database.prepare(started.core.membership.operating)
-            self._are_databases_prepared = True
-        if not (self._declared.settings.observer or self._declared.settings.standalone):
+            self._databases_prepared += len(databases)
+        if databases and self._declared.runs_hooks:
             CatchingUp(started, databases)
 
     async def serve(self, started: Started) -> str:
@@ -244,6 +248,74 @@ class Run:
         if not declared.run_settings.address:
             started.driver.feed(DetailsChanged(address=self.served.address))
         return self.served.url
+
+    # --- registrations ----------------------------------------------------------------------------
+
+    def registered(self, probing: Probing | None = None) -> None:
+        """Let what the program has just registered take effect. Any thread may call this.
+
+        `probing` is that of a new health check. A run that starts later finds everything by itself.
+        """
+        if started := self._running:
+            started.driver.feed(self._declared.callbacks(probing))
+            if self._links:
+                self._links[0].access.read_url = self._declared.role.read_store
+            started.loop.call_soon_threadsafe(self._serve_callbacks, started)
+
+    def hook_registered(self, hook: HookState) -> None:
+        """Announce a hook, and log an error if the upgrade has gone on without it."""
+        self.registered()
+        if not self._declared.runs_hooks:
+            return
+        if started := self._running:
+            self._keep(
+                started, partial(report_missed_hook, started, lambda: self._first_record, hook)
+            )
+        elif self.state is State.NEW and self._parent and self._parent.standing().is_running:
+            _log.error(
+                "The hook %r for %s was registered in a forked process, whose node runs in its"
+                " parent and does not know of it. Register the hook before the fork.",
+                *(hook.name, hook.version),
+            )
+
+    def format_registered(self, collection: str, version: Version) -> None:
+        """Announce a format, and log an error if the conversion has ended without it."""
+
+        async def announce(started: Started) -> None:
+            # Formats come one by one, oldest first. If the master saw only the oldest, it would
+            # find nothing to convert. A collection of which it knows no format makes it wait.
+            if not started.core.converter.formats.get(collection):
+                await asyncio.sleep(_FORMATS_S)
+            self.registered()
+            await report_missed_format(started, self._first_record, collection, version)
+
+        if started := self._running:
+            self._keep(started, partial(announce, started))
+
+    @property
+    def _running(self) -> Started | None:
+        started = self.started
+        is_running = started and self.state is State.RUNNING and not started.loop.is_closed()
+        return started if is_running else None
+
+    @staticmethod
+    def _keep(started: Started, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        tasks = started.driver.tasks
+        started.loop.call_soon_threadsafe(lambda: tasks.is_closed or tasks.keep(work))
+
+    def _serve_callbacks(self, started: Started) -> None:
+        """Start the tasks that the program's registrations need, unless they run already."""
+        declared, driver = self._declared, started.driver
+        if driver.tasks.is_closed:
+            return
+        if declared.role.receivers and not self._notifies:
+            self._notifies = True
+            for wanted in declared.role.receivers:
+                driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
+        if declared.application.switches.has_callbacks:
+            driver.tasks.keep(driver.runner.tell_version)
+        if declared.application.databases[self._databases_prepared :]:
+            driver.tasks.keep(partial(self._prepare_unasked, started))
 
     # --- stop -------------------------------------------------------------------------------------
 
@@ -292,6 +364,8 @@ class Run:
         if started.driver.failure is not None:  # mutant: dead driver
             self._advance(Trigger.DRIVER_FAILED)
         self._publish(started)
+        if self._first_record is None and membership.record and membership.record.acting:
+            self._first_record = membership.record
         for event in emitted:
             self.events.publish(event, membership.record)
         if self._declared.application.collections:

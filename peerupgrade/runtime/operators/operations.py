@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
@@ -98,7 +98,7 @@ class Operations:
     Attributes:
         links: The objects that open connections to each server that takes part in electing the
             master, beginning with the store.
-        receivers: The receivers of notifications.
+        receivers: Returns the receivers of notifications.
     """
 
     cluster: str
@@ -111,7 +111,7 @@ class Operations:
     guards: Guards
     waiters: Waiters
     event_log: Events
-    receivers: Sequence[Notifying] = ()
+    receivers: Callable[[], Sequence[Notifying]] = tuple
     _last_snapshot: Snapshot | None = field(default=None, init=False)
     _last_snapshot_at_ms: int = field(default=0, init=False)
     _store_failing_since_s: float | None = field(default=None, init=False)
@@ -418,7 +418,7 @@ class Operations:
         now_ms = self._store_now_ms()
         message = Notification(id=f"test {now_ms}", event="test", text=text, by=by, at_ms=now_ms)
         failed = {
-            receiver.name: await why_not_told(receiver, message) for receiver in self.receivers
+            receiver.name: await why_not_told(receiver, message) for receiver in self.receivers()
         }
         return {
             name: "" if error is None else failure_text(error) for name, error in failed.items()

@@ -132,7 +132,8 @@ class Application:
     @property
     def formats(self) -> Mapping[str, Formats]:
         """The registered data formats of each collection, by the collection's name."""
-        return {name: collection.formats for name, collection in self.collections.items()}
+        collections = self.collections.copy()  # another thread may add one
+        return {name: collection.formats for name, collection in collections.items()}
 
 
 _PATIENCE_S, _REPEAT_S = 3.0, 60.0
@@ -161,6 +162,7 @@ class ApplicationRunner:
         self._guards = guards
         self._hook_thread = HookThread()
         self._switching = asyncio.Lock()
+        self._told: tuple[Version, int] | None = None  # the last version, and to how many callbacks
         self._running_hooks = asyncio.Lock()
         self._hooks: Kept | None = None
         self._hooks_failed: HooksFailed | None = None
@@ -201,12 +203,29 @@ class ApplicationRunner:
             await self._hook_thread.wait_idle()
             await self._hooks.wait()
 
+    async def tell_version(self) -> None:
+        """Call the `on_acting` callbacks that were registered after the node's last switch."""
+        while True:
+            try:
+                async with self._switching:
+                    if self._told is not None:
+                        version, told = self._told
+                        self._told = (
+                            version,
+                            await self._application.switches.run(version, None, told),
+                        )
+                    return
+            except Exception as error:  # noqa: BLE001 - callbacks may raise anything
+                _log_failure("an on_acting callback", error)
+            await asyncio.sleep(_PATIENCE_S)
+
     async def _switch(self, effect: Switch) -> None:
         async with self._switching:  # callbacks for two versions never run at the same time
             began_s = time.perf_counter()
             try:
                 with span("on_acting", version=str(effect.version)):
-                    await self._application.switches.run(effect.version, effect.previous)
+                    told = await self._application.switches.run(effect.version, effect.previous)
+                self._told = effect.version, told
             except Exception as error:  # noqa: BLE001 - callbacks may raise anything
                 _log_failure(f"a callback for {effect.version}", error)
                 self._feed(SwitchFailed(effect.attempt, _one_line(error)))

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
-from peerupgrade.core.membership.health import Probing
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call, check_callback
 

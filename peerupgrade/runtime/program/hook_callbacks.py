@@ -252,7 +252,13 @@ class Hooks:
         self._tried: set[str] = set()  # the keys of the hooks that this process has started
 
     def register(
-        self, phase: HookPhase, version: str, name: str, *, last: bool = False
+        self,
+        phase: HookPhase,
+        version: str,
+        name: str,
+        added: Callable[[HookState], None],
+        *,
+        last: bool = False,
     ) -> Register:
         """Make a decorator that registers a hook.
 
@@ -261,6 +267,7 @@ class Hooks:
                 migration.
             version: The release that needs the hook.
             name: The name under which progress is stored; "" means the name of the function.
+            added: Is called once the decorator has registered its hook.
             last: Whether to run it after the other hooks of its phase and version.
 
         Raises:
@@ -280,6 +287,7 @@ class Hooks:
                     hint="rename one of them: progress is stored under the name",
                 )
             self._hooks[phase].append(_Hook(parsed, hook_name, partial(_run_function, hook), last))
+            added(HookState(phase, parsed, hook_name))
             return hook
 
         return add
@@ -314,7 +322,7 @@ class Hooks:
         if not isinstance(reply, SnapshotRead):
             raise UnavailableError("the hooks cannot start: the store does not answer")
         job, saved = effect.job, reply.snapshot.steps
-        due = [hook for hook in self._hooks[job.phase] if job.covers(job.phase, hook.version)]
+        commands: list[_Hook] = []
         record = reply.snapshot.record
         if has_both_kinds(reply.snapshot, job):
             raise ConfigError(
@@ -326,11 +334,18 @@ class Hooks:
             name = command_hook_name(job.phase, record.downgrades)
             run = partial(_run_command, self._commands[job.phase], str(job.above))
             versions = due_hooks(reply.snapshot) if record.job == job else {job.upto}
-            due += [_Hook(version, name, run, last=False) for version in versions]
+            commands = [_Hook(version, name, run, last=False) for version in versions]
         keeps_types = record is not None and record.level >= TYPES_LEVEL
-        # The sort is stable, so hooks that are alike in this run in the order of their
-        # registration.
-        for hook in sorted(due, key=lambda hook: (hook.version, hook.last)):
+        handled: list[_Hook] = []
+
+        def next_hook() -> _Hook | None:
+            # The program may register one meanwhile. Of equal hooks, `min` takes the earliest.
+            due = [hook for hook in self._hooks[job.phase] if job.covers(job.phase, hook.version)]
+            left = (hook for hook in due + commands if hook not in handled)
+            return min(left, key=lambda hook: (hook.version, hook.last), default=None)
+
+        while hook := next_hook():
+            handled.append(hook)
             state = _resumed(HookState(job.phase, hook.version, hook.name), saved, record)
             if not state.finished:
                 progress = HookRecorder(store, effect, state, keeps_types=keeps_types)

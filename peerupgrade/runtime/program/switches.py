@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from itertools import islice
 from typing import TypeAlias
 
 from peerupgrade.core.model.versions import Version
 from peerupgrade.runtime.program.calling import call_step, check_callback
 
 OnActing: TypeAlias = Callable[[str, str | None], Awaitable[None] | None]
+
+# Inside a callback, the version that it was called for.
+switching_to: ContextVar[Version | None] = ContextVar("peerupgrade_switch", default=None)
 
 
 class SwitchCallbacks:
@@ -33,10 +38,13 @@ class SwitchCallbacks:
         self._on_acting.append(callback)
         self.tell_program |= not is_internal
 
-    async def run(self, version: Version, previous: Version | None) -> None:
-        """Run all callbacks for a change of version. The first error ends the run and is raised.
+    async def run(self, version: Version, previous: Version | None, skip: int = 0) -> int:
+        """Run the callbacks after the first `skip`, and return how many there are in all.
 
         `previous` is the version that the node has behaved as so far, or None if there is none.
+        The first error ends the run and is raised.
         """
-        for callback in self._on_acting:
+        switching_to.set(version)  # each run has a task, and so a context, of its own
+        for callback in islice(self._on_acting, skip, None):
             await call_step(callback, str(version), str(previous) if previous else None)
+        return len(self._on_acting)

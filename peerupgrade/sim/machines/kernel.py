@@ -14,12 +14,13 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
-from peerupgrade.core.membership.health import Probing, Supervision
+from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages import effects, inputs, replies
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.requests import Conversion, ReleaseHold, Request, SetHold
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.partitions import Layout, Place
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from enum import StrEnum
 from random import Random
 
-from peerupgrade.core.membership.health import Probing, Supervision
+from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages.requests import ReturnSlot, SetHold, SlotOutcome, TakeSlot
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.rollout.commands import AbortRollout, OperatorCommand, StartRollout
