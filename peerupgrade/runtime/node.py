@@ -10,8 +10,7 @@ belongs to one start in one process is in `life/run.py`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
@@ -38,6 +37,7 @@ from peerupgrade.runtime.internals import Internals
 from peerupgrade.runtime.life.data_access import data_access
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.gatekeeper import Gatekeeper
+from peerupgrade.runtime.life.guard import Guard
 from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.life.states import State
@@ -287,9 +287,10 @@ class Node(OldNode):
         wanted = self.scheme.parse(version)
         return self._gatekeeper.is_active(wanted, provisional=provisional, fallback=fallback)
 
-    @asynccontextmanager
-    async def guard(self, name: str = "") -> AsyncIterator[str]:
+    def guard(self, name: str = "") -> Guard:
         """Mark a request or job as one operation, and yield the version that it uses throughout.
+
+        Use it with `async with` or as a decorator.
 
         The node tells the cluster that it has switched to a newer version only once all operations
         of the older one have ended, however long they take. Only if the node loses its lease does
@@ -306,33 +307,17 @@ class Node(OldNode):
             SuspendedError: The node may not serve now. If its process was frozen for longer than
                 its lease, it first waits a moment to be admitted again.
         """
-        guards = self._process.run.guards
-        operation = guards.begin_if_steady(name)
-        if operation is None:
-            await self._gatekeeper.wait_returned()
-            guards, operation = self._gatekeeper.begin(name)
-        try:
-            yield str(operation.behaviour.version)
-        finally:
-            guards.end(operation)
+        return Guard(self._gatekeeper, name, awaits=True)
 
-    @contextmanager
-    def guard_sync(self, name: str = "") -> Iterator[str]:
+    def guard_sync(self, name: str = "") -> Guard:
         """Mark a request or job in synchronous code, so that it keeps one version throughout.
 
         Use it with `with` or as a decorator. It yields that version, and the node tells the cluster
         that it has switched to a newer one only after the block has ended. It is the synchronous
-        form of `guard`, which has the details.
+        form of `guard`, which has the details. A decorated `async def` or generator is guarded from
+        its first step to its end.
         """
-        guards = self._process.run.guards
-        operation = guards.begin_if_steady(name)
-        if operation is None:
-            self._gatekeeper.wait_returned_sync()
-            guards, operation = self._gatekeeper.begin(name)
-        try:
-            yield str(operation.behaviour.version)
-        finally:
-            guards.end(operation)
+        return Guard(self._gatekeeper, name)
 
     @property
     def is_running(self) -> bool:

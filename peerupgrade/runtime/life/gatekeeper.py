@@ -119,6 +119,12 @@ class Gatekeeper:
             return None
         return process.followed or (started if started and started.loop.is_running() else None)
 
+    def begin_if_steady(self, name: str) -> tuple[Guards, Operation] | None:
+        """Do the same as `begin` if the node serves normally; otherwise return None."""
+        guards = self._process.run.guards
+        operation = guards.begin_if_steady(name)
+        return None if operation is None else (guards, operation)
+
     def begin(self, name: str) -> tuple[Guards, Operation]:
         """Begin an operation, and return it with the object that must end it.
 

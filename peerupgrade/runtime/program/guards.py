@@ -80,7 +80,7 @@ class Operation:
     release: Callable[[], None] | None = None
 
 
-_current: ContextVar[Operation | None] = ContextVar("peerupgrade_operation", default=None)
+current_operation: ContextVar[Operation | None] = ContextVar("peerupgrade_operation", default=None)
 
 
 class Guards:
@@ -127,7 +127,7 @@ class Guards:
 
     def gates(self) -> Gates | None:
         """Return the cached answers that apply to the caller, or None if there are none."""
-        operation, steady = _current.get(), self.steady
+        operation, steady = current_operation.get(), self.steady
         if operation is not None and operation.guards is self:
             return operation.gates
         return steady.gates if steady else None
@@ -135,7 +135,7 @@ class Guards:
     @property
     def current(self) -> Behaviour | None:
         """The version that the caller's request or job keeps; None outside of `Node.guard`."""
-        operation = _current.get()
+        operation = current_operation.get()
         return operation.behaviour if operation is not None and operation.guards is self else None
 
     @property
@@ -150,7 +150,7 @@ class Guards:
         None if the node is not serving normally, or if the caller is already inside such a request
         or job. With None, the caller must use the node's slower, general method.
         """
-        steady, outer, now_s = self.steady, _current.get(), self.now_s()
+        steady, outer, now_s = self.steady, current_operation.get(), self.now_s()
         if steady is None or now_s >= steady.until_s:
             return None
         if outer is not None and outer.guards is self:
@@ -162,7 +162,7 @@ class Guards:
         if self.steady is not steady:  # mutant: steady race
             self.end(operation)
             return None
-        _current.set(operation)
+        current_operation.set(operation)
         return operation
 
     def begin(
@@ -174,9 +174,11 @@ class Guards:
         """
         steady = self.steady
         gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
-        operation = Operation(self, behaviour, gates, name, self.now_s(), _current.get(), release)
+        operation = Operation(
+            self, behaviour, gates, name, self.now_s(), current_operation.get(), release
+        )
         self._operations[operation] = None
-        _current.set(operation)
+        current_operation.set(operation)
         return operation
 
     def end(self, operation: Operation) -> None:
@@ -187,7 +189,9 @@ class Guards:
             operation.release()
         # An operation that has ended may stay the current one, because it then counts as none.
         if operation.outer is not None and operation.outer.guards is not None:
-            _current.set(operation.outer)  # `reset` would fail if another task ends the operation
+            current_operation.set(
+                operation.outer
+            )  # `reset` would fail if another task ends the operation
         operation.outer = None  # or operations that follow each other would form an endless chain
         if not self._waiters:
             return
