@@ -426,7 +426,8 @@ class Settings:
         """Build settings from the environment variables, which mean the same as to an agent.
 
         Each setting has a variable, such as `PEERUPGRADE_STORE`. The variables
-        `PEERUPGRADE_STORE_FILE` and `PEERUPGRADE_TOKEN_FILE` name files with those two secrets.
+        `PEERUPGRADE_STORE_FILE` and `PEERUPGRADE_TOKEN_FILE` name files with those two secrets. A
+        warning names any unknown variable that begins with `PEERUPGRADE_`.
 
         Args:
             **defaults: The values of the settings that no variable gives.
@@ -435,6 +436,9 @@ class Settings:
             ConfigError: A setting is missing or invalid, or a file cannot be read.
         """
         given = sources.from_variables(DECLARED, sources.variables(DECLARED))
+        known = list(map(sources.variable_name, (*DECLARED, "store_file", "token_file")))
+        for variable, hint in sources.unknown_variables(known):
+            texts.warn_once(f"{variable} is not a setting of this node and has no effect: {hint}")
         for name in ("store", "token"):
             variable = sources.variable_name(name)
             if path := texts.variable(f"{variable}_FILE"):

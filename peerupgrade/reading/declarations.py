@@ -140,8 +140,6 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
         default: Any = None if field.default is MISSING else field.default
         if field.default_factory is not MISSING:
             default = field.default_factory()
-        if isinstance(default, float):
-            default = default or 0.0  # a negative zero is shown as 0
         if field.default is None:
             listed, _ = get_args(plain[field.name])
             kinds[field.name], plain[field.name], default = listed, listed, ()
@@ -168,7 +166,7 @@ def declarations(declared: type) -> Mapping[str, Declaration]:
 def _default_text(default: object) -> str:
     if default is None or default is False or default in ("", (), {}):
         return ""
-    return f"{default:g}" if isinstance(default, float) else str(default)
+    return f"{default:zg}" if isinstance(default, float) else str(default)
 
 
 def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:

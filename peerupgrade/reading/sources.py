@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, get_origin
 
 from peerupgrade.errors import ConfigError
@@ -18,6 +19,18 @@ from peerupgrade.reading.declarations import Declaration, check
 _log = logging.getLogger(__name__)
 
 HOST = "{host}"  # in the setting `name`, so that one value serves all hosts
+# Variables that are not settings: other commands read them, or programs receive them.
+_OTHER_VARIABLES = frozenset(
+    f"PEERUPGRADE_{name}"
+    for name in (
+        *("CLIENT_CERTIFICATE", "CONFIG", "DEBUG", "REDIS_SERVER", "SERVER"),
+        *("ACTING", "ACTING_FILE", "BEFORE", "PREVIOUS", "STARTED_AS", "STEP", "URL", "VERSION"),
+        *("BY", "EVENT", "ID", "TEXT"),
+    )
+)
+_OURS = re.compile(r"PEER_?UPGRADE_", re.IGNORECASE)
+# Kubernetes sets such variables in all pods for each service, also one named peerupgrade.
+_OF_KUBERNETES = re.compile(r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_[A-Z]+(_\w+)?)?)$")
 
 
 def host_name() -> str:
@@ -34,6 +47,18 @@ def variables(settings: Iterable[str]) -> dict[str, str]:
     """Return the variables that are set for these settings, by the names of the variables."""
     names = map(variable_name, settings)
     return {name: texts.variable(name) for name in names if name in os.environ}
+
+
+def unknown_variables(
+    known: Collection[str], tolerated: Iterable[str] = ()
+) -> Iterator[tuple[str, str]]:
+    """Yield each variable that is meant for peerupgrade but is not `known`, with a hint."""
+    for variable in sorted(os.environ.keys() - {*known, *tolerated, *_OTHER_VARIABLES}):
+        if _OURS.match(variable) and not _OF_KUBERNETES.search(variable):
+            from difflib import get_close_matches
+
+            close = get_close_matches(variable.upper(), known, n=1, cutoff=0.8)
+            yield variable, f"did you mean {close[0]}?" if close else "see peerupgrade settings"
 
 
 def from_variables(

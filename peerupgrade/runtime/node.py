@@ -93,6 +93,7 @@ class Node(OldNode):
             )
         keep_secret(settings.token)
         self._declared = Declaration(settings, connect)
+        self._replaced_settings: list[Settings] = []
         self._application = self._declared.application
         self._process = Process(self._declared, partial(start_reachable, self))
         self._gatekeeper = Gatekeeper(self._declared, self._process)
@@ -105,7 +106,20 @@ class Node(OldNode):
 
     @settings.setter
     def settings(self, settings: Settings) -> None:
-        changes_kind = settings.standalone != self.settings.standalone
+        replaced = self.settings
+        self._apply_settings(settings)
+        self._replaced_settings.append(replaced)
+
+    @settings.deleter
+    def settings(self) -> None:
+        """Take back the last assignment, which is how `mock.patch.object` ends."""
+        if self._replaced_settings:
+            self._apply_settings(self._replaced_settings.pop())
+
+    def _apply_settings(self, settings: Settings) -> None:
+        # A test's stand-in for the settings changes nothing but this attribute.
+        is_standalone = self._declared.standalone is not None
+        changes_kind = getattr(settings, "standalone", None) is (not is_standalone)
         if changes_kind and self.is_running:
             raise ConfigError(
                 "the setting standalone cannot change while the node runs", hint="stop it first"

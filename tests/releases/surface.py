@@ -12,7 +12,7 @@ import sys
 from importlib import import_module
 
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.agent.config.configuration import _OTHER_VARIABLES, DECLARED, variable_name
+from peerupgrade.agent.config.configuration import DECLARED, variable_name
 from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.old_names import METRIC_LABELS, encode
 from peerupgrade.api.openapi import _subclasses, document
@@ -31,6 +31,7 @@ from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
 from peerupgrade.errors import ExitCode
 from peerupgrade.reading.declarations import expected
+from peerupgrade.reading.sources import _OTHER_VARIABLES
 from scripts._reference.tables import _response, _type
 from tests.support.formats import released_name
 

@@ -15,7 +15,6 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_origin
 
@@ -35,6 +34,7 @@ from peerupgrade.reading.sources import (
     from_variables,
     host_name,
     pairs,
+    unknown_variables,
     variable_name,
     variables,
 )
@@ -68,19 +68,7 @@ _HARMLESS = frozenset(
     if not (declared.secret or declared.hidden or name == "run")
     and not name.endswith(("_command", "_commands", "_file"))
 )
-# Variables that are not settings: other commands read them, or programs receive them.
-_OTHER_VARIABLES = frozenset(
-    f"PEERUPGRADE_{name}"
-    for name in (
-        *("CLIENT_CERTIFICATE", "CONFIG", "DEBUG", "REDIS_SERVER", "SERVER"),
-        *("ACTING", "ACTING_FILE", "BEFORE", "PREVIOUS", "STARTED_AS", "STEP", "URL", "VERSION"),
-        *("BY", "EVENT", "ID", "TEXT"),
-    )
-)
 _VERSION_SOURCES = ("installed", "installed_command", "installed_package")
-_OURS = re.compile(r"PEER_?UPGRADE_", re.IGNORECASE)
-# Kubernetes sets such variables in all pods for each service, also one named peerupgrade.
-_OF_KUBERNETES = re.compile(r"_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_[A-Z]+(_\w+)?)?)$")
 _PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 
 
@@ -98,7 +86,8 @@ class Configuration:
 
     def value(self, setting: str) -> Any:
         """Return a setting of the node or of the agent, or its default."""
-        return self.node.get(setting, getattr(self.agent, setting, DECLARED[setting].default))
+        value = self.node.get(setting, getattr(self.agent, setting, DECLARED[setting].default))
+        return (value or 0.0) if isinstance(value, float) else value  # never a negative zero
 
     def settings_with(self, installed: str) -> Settings:
         """Build the settings of the node, with the given installed version.
@@ -366,12 +355,8 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
             yield f"{_option_name(name)} cannot be empty, so it counts as not given"
         elif _has_items(name):
             yield from texts.readings(_option_name(name), given)
-    others = _OTHER_VARIABLES | set(map(variable_name, OLD_SETTINGS))
-    for variable in sorted(os.environ.keys() - known - others):
-        if _OURS.match(variable) and not _OF_KUBERNETES.search(variable):
-            close = get_close_matches(variable.upper(), known, n=1, cutoff=0.8)
-            hint = f"did you mean {close[0]}?" if close else "see peerupgrade settings"
-            yield f"{variable} is not a setting and has no effect: {hint}"
+    for variable, hint in unknown_variables(known, map(variable_name, OLD_SETTINGS)):
+        yield f"{variable} is not a setting and has no effect: {hint}"
     for name in ("store", "lock_servers"):
         given = options.get(name, ())
         if any(map(_PASSWORD.search, (given,) if isinstance(given, str) else given)):
