@@ -52,7 +52,7 @@ class MetricName(Described):
     NODE_READY = "node_ready", "1 if this node operates."
     NODE_MASTER = "node_master", "1 if this node is the master."
     NODE_INFO = "node_info", "Versions of this node.", "name", "installed", "operating"
-    PROGRAM_HEALTHY = "program_healthy", "1 if the program of this node is healthy."
+    PROGRAM_HEALTHY = "program_healthy", "1 if this node's program runs and fails no health check."
     PROGRAM_RESTARTS = (
         "program_restarts_total",
         "Unexpected exits of the program since the agent started.",

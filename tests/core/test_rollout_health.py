@@ -246,7 +246,7 @@ def test_blockers_show_the_newest_probe_and_its_time():
     )
     assert reason(begins, "unhealthy_after").since_ms == 900
     well = reason(now(HEALTHY), "rollout_paused").evidence
-    assert well == f"a paused the rollout: {WORSE}; a is healthy again"
+    assert well == f"a paused the rollout: {WORSE}; a shows no fault now"
     silent = reason(now(HEALTHY), "unhealthy_after", {"a"})
     assert silent.evidence == "a was upgraded to 2.0, and became unreachable"
 

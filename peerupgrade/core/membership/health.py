@@ -294,7 +294,7 @@ class Prober:
         self.membership.health, self._reported_s = health, now
         effects: list[Effect] = []
         if health.state is not known.state:
-            effects.append(_health_event(health))
+            effects.append(_health_event(health, is_probed=self.probing is not None))
         return [*effects, *Follower(self.membership).request_next(now)]
 
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
@@ -320,6 +320,8 @@ _EVENTS = {
 }
 
 
-def _health_event(health: Health) -> Emit:
+def _health_event(health: Health, *, is_probed: bool) -> Emit:
     event, statement = _EVENTS[health.state]
+    if health.state is HealthState.HEALTHY and not is_probed:
+        statement = "The program is running. It has no health check"
     return Emit(event, health.note, explained(statement, health.note))

@@ -21,7 +21,7 @@ class EventName(Described):
     CALLBACK_FAILED = "callback failed", "The program could not switch; the node tries again."
     # Its program
     PROGRAM = "program", "The agent has started or stopped the program."
-    HEALTHY = "healthy", "The program is healthy."
+    HEALTHY = "healthy", "The program runs, and passes its health checks if it has any."
     UNHEALTHY = "unhealthy", "The program does not run, or its probes fail."
     UNKNOWN = "unknown", "It is not known yet whether the program is healthy."
     # Its upgrade in a rollout

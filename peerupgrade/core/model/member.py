@@ -290,7 +290,7 @@ def health_text(health: Health) -> str:
         case HealthState.HEALTHY if health.note:
             return f"has failed its latest probe: {health.note}"
         case HealthState.HEALTHY:
-            return "is healthy"
+            return "shows no fault"  # it may have no health check
         case HealthState.UNHEALTHY:
             return f"is unhealthy{restarts}: {health.note}"
         case HealthState.UNKNOWN if health.note:

@@ -276,7 +276,7 @@ def program_unhealthy(member: Member) -> Blocker:
     remedy = f"fix the program or its release on {member.id}"
     is_starting, offers = member.health.state is HealthState.UNKNOWN, Offer.NONE
     if is_starting:
-        remedy = f"wait: a program counts as healthy after it has run for a while; or {remedy}"
+        remedy = f"wait: a program counts as started after it has run for a while; or {remedy}"
     elif member.turn_progress is not None and member.turn_progress.before < member.installed:
         is_active = member.operating == member.installed
         back = "rollback" if is_active else "upgrade abort --rollback"

@@ -161,7 +161,7 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
 
     `recovered` says that the member that caused the pause is healthy again.
     """
-    now = f"; {pause.by} is healthy again" if recovered else ""
+    now = f"; {pause.by} shows no fault now" if recovered else ""
     return Blocker(
         paused.code,
         "",

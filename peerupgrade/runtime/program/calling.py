@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from typing import TypeVar, TypeVarTuple
 
 from peerupgrade.boundary import boundary
@@ -29,6 +30,21 @@ def check_callback(what: str, callback: object) -> None:
             f"{what} got {callback!r:.100} instead of a function",
             hint=f"write @node.{what} directly above `def` or `async def`",
         )
+
+
+@asynccontextmanager
+async def answering_within(timeout_s: float) -> AsyncIterator[None]:
+    """Raise `TimeoutError` if a block takes too long, even if it could not be interrupted."""
+    loop, late = asyncio.get_running_loop(), TimeoutError(f"no answer within {timeout_s:g} s")
+    deadline_s = loop.time() + timeout_s
+    try:
+        async with asyncio.timeout_at(deadline_s) as limit:
+            yield
+    except Exception:
+        if not limit.expired():
+            raise
+    if limit.expired() or loop.time() > deadline_s:
+        raise late
 
 
 async def call(callback: Callable[[*_Ts], Awaitable[_T] | _T], *args: *_Ts) -> _T:

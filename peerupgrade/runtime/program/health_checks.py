@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeAlias
 
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.calling import call, check_callback
+from peerupgrade.runtime.program.calling import answering_within, call, check_callback
 
 HealthCheck: TypeAlias = Callable[[], Awaitable[bool | None] | bool | None]
 
@@ -43,12 +42,10 @@ class HealthChecks:
         """Run all health checks; return the reason for the first failure, or "" if all pass."""
         assert self.probing is not None
         try:
-            async with asyncio.timeout(self.probing.timeout_s) as limit:
+            async with answering_within(self.probing.timeout_s):
                 for check in self._checks:
                     if await call(check) is False:
                         return f"{getattr(check, '__name__', 'the check')} returned False"
         except Exception as error:  # noqa: BLE001 - any error means unhealthy
-            if limit.expired():
-                return f"no answer within {self.probing.timeout_s:g} s"
             return str(error) or type(error).__name__
         return ""

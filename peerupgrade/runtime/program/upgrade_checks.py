@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.program.calling import call, check_callback
+from peerupgrade.runtime.program.calling import answering_within, call, check_callback
 from peerupgrade.wording.secrecy import masked
 
 Measure: TypeAlias = Callable[[str], Awaitable[float] | float]
@@ -66,13 +66,11 @@ class UpgradeChecks:
 
 async def _sample(measure: Measure, node: str, others: Sequence[str]) -> Sample:
     try:
-        async with asyncio.timeout(_TIMEOUT_S) as limit:
+        async with answering_within(_TIMEOUT_S):
             value, *compared = await asyncio.gather(
                 *(_number(measure, name) for name in (node, *others))
             )
     except Exception as error:  # noqa: BLE001 - callbacks may raise anything
-        if limit.expired():
-            return Sample(error=f"no answer within {_TIMEOUT_S:g} s")
         return Sample(error=masked(" ".join(str(error).split()) or type(error).__name__))
     return Sample(value, sum(compared) / len(compared) if compared else None)
 
