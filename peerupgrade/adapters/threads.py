@@ -18,14 +18,17 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor, wait
+from concurrent.futures import Future, InvalidStateError, ThreadPoolExecutor, wait
 from contextlib import suppress
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
+
+# In a thread for which an event loop waits, the function that ends that wait.
+_let_loop_run: ContextVar[Callable[[], None]] = ContextVar("peerupgrade_hold", default=lambda: None)
 
 
 def has_green_threads() -> bool:
@@ -89,6 +92,40 @@ def in_thread(function: Callable[..., _T], *args: object) -> asyncio.Future[_T]:
     return loop.run_in_executor(ThreadPerCall(1), copy_context().run, function, *args)
 
 
+def in_thread_alone(function: Callable[[], _T], hold_s: float) -> asyncio.Future[_T]:
+    """Call a function in a new thread, and let nothing else run in this event loop at first.
+
+    The loop goes on after `hold_s`, or as soon as the function ends or calls `let_loop_run`.
+    """
+    loop, context, released = asyncio.get_running_loop(), copy_context(), Future[None]()
+
+    def release() -> None:
+        with suppress(InvalidStateError):
+            released.set_result(None)
+
+    context.run(_let_loop_run.set, release)
+
+    def work() -> _T:
+        try:
+            return context.run(function)
+        finally:
+            release()
+
+    def hold() -> None:
+        wait_done(released, hold_s)
+
+    if lend := getattr(loop, "lend_thread", None):  # the loop of the test kit
+        return loop.run_in_executor(lend(hold, release), context.run, function)
+    running = loop.run_in_executor(ThreadPerCall(1), work)
+    hold()
+    return running
+
+
+def let_loop_run() -> None:
+    """End the wait of `in_thread_alone` for the caller, which is about to wait for that loop."""
+    _let_loop_run.get()()
+
+
 def running_loop() -> asyncio.AbstractEventLoop | None:
     """Return the event loop of this thread; None in synchronous code."""
     try:
@@ -101,6 +138,7 @@ async def in_loop(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, _T]
     """Run a coroutine in a given event loop, which may be that of another thread."""
     if asyncio.get_running_loop() is loop:
         return await work
+    let_loop_run()
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import selectors
+import threading
 from collections.abc import Callable
 from math import inf, ulp
 from typing import Any
 
+from peerupgrade.adapters.threads import ThreadPerCall
 from peerupgrade.core.messages.inputs import TimerFired
 
 _IO_S = 0.001  # real time that sockets and threads get before the clock jumps
@@ -55,6 +57,17 @@ class JumpingSelector(selectors.DefaultSelector):
         self.now_s += timeout_s
 
 
+class _Deferring(ThreadPerCall):
+    """An executor that hands each call to a function, which chooses its thread."""
+
+    def __init__(self, take: Callable[[Callable[[], None]], None]) -> None:
+        super().__init__(1)
+        self._take = take
+
+    def _begin(self, work: Callable[[], None]) -> None:
+        self._take(work)
+
+
 class VirtualTimeLoop(asyncio.SelectorEventLoop):
     """An event loop with virtual time: `asyncio.sleep(3600)` only moves its clock by an hour.
 
@@ -74,6 +87,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         self.main: asyncio.Task[Any] | None = None
         self.last_long_timer_s = 0.0
         self._long_timers: list[tuple[float, asyncio.TimerHandle]] = []  # with when they were set
+        self._borrowers: list[tuple[Callable[[], None], ...]] = []
         super().__init__(self._jumping)
 
     def run_until_complete(self, future: Any) -> Any:
@@ -134,6 +148,49 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
         future.add_done_callback(end)
         return future
+
+    def lend_thread(self, hold: Callable[[], None], release: Callable[[], None]) -> ThreadPerCall:
+        """Return an executor that runs a plain hook in the thread of the test.
+
+        The hook then sees the test's connections and transactions. It may also wait for the node or
+        the test, so once `hold` returns, the loop runs in another thread until the hook has ended.
+        `release` makes `hold` return.
+        """
+        return _Deferring(lambda work: self._borrowers.append((work, hold, release)))
+
+    def _run_once(self) -> None:
+        """Run one iteration of asyncio's loop, and then the hooks. No task is running by then."""
+        self._iterate()
+        while self._borrowers:
+            work, hold, release = self._borrowers.pop(0)
+            has_ended = threading.Event()
+            self._jumping.threads += 1  # the clock must not jump before the loop is back
+            asyncio._set_running_loop(None)  # noqa: SLF001 - documented for authors of loops
+            deputy = ThreadPerCall(1).submit(self._deputise, hold, has_ended)
+            try:
+                work()
+            finally:
+                has_ended.set()
+                release()
+                deputy.exception()  # waits
+                self._jumping.threads -= 1
+                self._move_here()
+            deputy.result()
+
+    def _deputise(self, hold: Callable[[], None], has_ended: threading.Event) -> None:
+        hold()
+        self._move_here()
+        while not has_ended.is_set():
+            self._iterate()
+            while self._borrowers:  # the test's thread is taken
+                ThreadPerCall(1).submit(self._borrowers.pop(0)[0])
+
+    def _iterate(self) -> None:
+        super()._run_once()  # type: ignore[misc]
+
+    def _move_here(self) -> None:
+        self._thread_id = threading.get_ident()
+        asyncio._set_running_loop(self)  # noqa: SLF001
 
     async def shutdown_default_executor(self, *args: Any) -> None:
         """Wait for the executor's threads to end. Virtual time stands still meanwhile."""

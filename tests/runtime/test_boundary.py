@@ -12,6 +12,7 @@ import pytest
 from peerupgrade import Probing
 from peerupgrade.adapters.redis.connect import Access
 from peerupgrade.adapters.redis.url import parse_store_url
+from peerupgrade.adapters.threads import running_loop
 from peerupgrade.boundary import boundary
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.hook_thread import HookThread
@@ -91,7 +92,7 @@ async def test_a_plain_hook_runs_in_a_thread_and_saves_from_there(cluster):
     def release(node):
         @node.migration("2.0")
         def convert(context):
-            seen.append((threading.current_thread() is threading.main_thread(), context.checkpoint))
+            seen.append((running_loop() is not None, context.checkpoint))
             if context.checkpoint is None:
                 node.run_sync(context.save(1))
                 asyncio.run(context.save(2))
@@ -108,7 +109,7 @@ async def test_plain_hooks_that_were_written_for_the_event_loop_still_work(clust
 
     with closing(sqlite3.connect(":memory:")) as database:
         await raised(cluster, release)
-    assert caplog.text.count("does not work in a thread") == 2
+    assert caplog.text.count("does not work in a thread") == 1  # sqlite3 has the test's thread
 
 
 @pytest.mark.asyncio

@@ -118,7 +118,10 @@ class Driver:
         self._core = core
         self._ports = ports
         self.tasks = Tasks(self._fail_between_inputs)
-        self.runner = ApplicationRunner(application, ports.store, self.feed, self.tasks, guards)
+        lease_s = min(core.lock.ttl_s, core.config.lease_s or core.lock.ttl_s)
+        self.runner = ApplicationRunner(
+            application, ports.store, self.feed, self.tasks, guards, lease_s=lease_s
+        )
         self._raises = RaiseLog(ports.store, self.spawn)
         self._steps = StepTimes()
         self._measured = application.measured

@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from peerupgrade.adapters.threads import in_loop, running_loop, wait_done
+from peerupgrade.adapters.threads import in_loop, let_loop_run, running_loop, wait_done
 from peerupgrade.core.node import NodeCore
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.driving.driver import Driver, Ports
@@ -60,6 +60,7 @@ class Started:
                 "run_sync was called in the event loop of the node, which would wait for itself",
                 hint="use await in an `async def` function",
             )
+        let_loop_run()
         try:
             running = asyncio.run_coroutine_threadsafe(work, self.loop)
         except RuntimeError:

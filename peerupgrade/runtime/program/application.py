@@ -8,6 +8,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import TypeAlias, assert_never
 
 from peerupgrade.api.node_view import OutputLine
@@ -144,7 +145,7 @@ class ApplicationRunner:
     """Runs the application's callbacks on behalf of the node's decision logic.
 
     `feed` passes each callback's result back to that logic. The progress of hooks is saved in
-    `store`.
+    `store`. `lease_s` is described at `HookThread`.
     """
 
     def __init__(
@@ -154,13 +155,15 @@ class ApplicationRunner:
         feed: Callable[[Input], None],
         tasks: Tasks,
         guards: Guards,
+        *,
+        lease_s: float = inf,
     ) -> None:
         self._application = application
         self._store = store
         self._feed = feed
         self._tasks = tasks
         self._guards = guards
-        self._hook_thread = HookThread()
+        self._hook_thread = HookThread(lease_s)
         self._switching = asyncio.Lock()
         self._told: tuple[Version, int] | None = None  # the last version, and to how many callbacks
         self._running_hooks = asyncio.Lock()

@@ -1,7 +1,8 @@
 """Runs plain `def` hooks in a thread.
 
 A hook may work for minutes. In the event loop it would keep the master from renewing its lock, so
-the next master would run the same hook beside it.
+the next master would run the same hook beside it. But a short hook expects, like any plain function
+in an asyncio program, that no handler runs in between. So the loop waits for its first second.
 """
 
 from __future__ import annotations
@@ -11,9 +12,10 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
+from math import inf
 from typing import TypeVar
 
-from peerupgrade.adapters.threads import in_thread
+from peerupgrade.adapters.threads import in_thread_alone
 from peerupgrade.boundary import boundary
 from peerupgrade.compat.hooks import needs_event_loop
 from peerupgrade.runtime.program.calling import call
@@ -21,17 +23,22 @@ from peerupgrade.runtime.program.greenlets import uses_greenlets
 
 _log = logging.getLogger("peerupgrade")
 
+_HOLD_S = 1.0
+
 _Context = TypeVar("_Context")
 
 
 class HookThread:
     """Calls the hooks of one node, never two at the same time.
 
+    `lease_s` is the duration of the shortest lease that the event loop has to renew.
+
     Attributes:
         unreported: The hook that was given a thread, until a call has returned its outcome.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, lease_s: float = inf) -> None:
+        self._hold_s = min(_HOLD_S, lease_s / 3)
         self._running: asyncio.Future[Awaitable[None] | None] | None = None
         self.unreported: object = None
         self._bound_to_loop: list[object] = []
@@ -54,7 +61,11 @@ class HookThread:
             return
         work = partial(boundary()(hook), context)
         loop = asyncio.get_running_loop()
-        self._running = loop.run_in_executor(None, work) if uses_greenlets() else in_thread(work)
+        self._running = (
+            loop.run_in_executor(None, work)
+            if uses_greenlets()
+            else in_thread_alone(work, self._hold_s)
+        )
         self.unreported = hook
         try:
             result = await asyncio.shield(self._running)
