@@ -107,6 +107,7 @@ class MastershipConfig(Struct, frozen=True):
 
     servers: int = 1
     ttl_s: float = 3.0
+    has_rivals: bool = True  # False if no other node can ask for the lock
 
 
 @dataclass(slots=True)
@@ -149,6 +150,7 @@ class NodeCore:
         self.mastership = Mastership(
             self.config.id, self.lock.servers, self.lock.ttl_s, self.rng, self.timers
         )
+        self.mastership.has_rivals = self.lock.has_rivals
         self.mastership.epoch_known = self.initial_state.epoch
         quarantine_s = self.config.quarantine_ms / 1000
         self.master = Master(self.timers, quarantine_s, DueHooks(self.config.steps), self.witness)

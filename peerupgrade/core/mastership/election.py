@@ -123,6 +123,7 @@ class Mastership:
     members: int = 1  # the size of the cluster, by the last heartbeat that had it
     phase: ElectionPhase = ElectionPhase.WAITING
     eligible: bool = False
+    has_rivals: bool = True
     epoch: int = 0
     token: str = ""
     deadline_s: float = 0.0
@@ -161,6 +162,8 @@ class Mastership:
         if eligible == self.eligible:
             return []
         self.eligible = eligible
+        if eligible and not self.has_rivals:
+            return self.contend(now)  # needs no timer, which a frozen clock would never fire
         if eligible:
             others = master not in ("", self.node_id)
             return [

@@ -193,7 +193,7 @@ class Declaration:
             state = replace(state, store="")
         return NodeCore(
             config=config,
-            lock=MastershipConfig(len(ports.locks), settings.lock_ttl_s),
+            lock=MastershipConfig(len(ports.locks), settings.lock_ttl_s, not settings.standalone),
             initial_state=state,
             rng=ports.rng,
             pace=Pace(full=settings.conversion_pace == "full"),
