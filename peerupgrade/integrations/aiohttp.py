@@ -24,6 +24,25 @@ NODE = web.AppKey("peerupgrade", Node)
 _POLL_S = 0.01
 
 
+class _Cleanup:
+    """Work that follows all handlers of an application's `on_cleanup`, even if one of them fails.
+
+    No handler can be sure to be the last, because applications add more of them in their startup.
+    So the method that sends the signal is extended.
+    """
+
+    def __init__(self, app: web.Application) -> None:
+        self.last, self.is_sent = AsyncExitStack(), False
+        kind = type(app.on_cleanup)
+
+        async def send(*args: Any) -> None:
+            self.is_sent = True
+            async with self.last:
+                await kind.send(*args)
+
+        app.on_cleanup.__class__ = type(kind.__name__, (kind,), {"__slots__": (), "send": send})
+
+
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
     """Run a node together with an aiohttp application, and keep each request at one version.
 
@@ -34,21 +53,25 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     Args:
         app: An application that has not started. The middlewares that it already has run before the
             request's version is fixed.
-        node: A node that is not running. It starts before the application and stops after it.
+        node: A node that is not running. It starts before every `cleanup_ctx` and `on_startup`
+            handler, and stops after every cleanup.
         unguarded: The paths of requests to pass through untouched, because they last long or must
             always work. Give them without the prefix of an outer application.
     """
     internals = internals_of(node)
+    cleanup = _Cleanup(app)
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
         node.expect_startup()  # mutant: aiohttp startup
-        async with running_reachable(node):
-            starting = asyncio.create_task(report_startup())
-            try:
-                yield
-            finally:
-                starting.cancel()
+        await cleanup.last.enter_async_context(running_reachable(node))
+        starting = asyncio.create_task(report_startup())
+        try:
+            yield
+        finally:
+            starting.cancel()
+            if not cleanup.is_sent:  # after a failed startup, aiohttp ends only the contexts
+                await cleanup.last.aclose()
 
     async def report_startup() -> None:
         # No signal follows the last handler of `on_startup`, but the runner then freezes the app.
@@ -77,7 +100,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
             guards.end(operation)
 
     app[NODE] = node
-    app.cleanup_ctx.append(run)
+    app.cleanup_ctx.insert(0, run)
     app.middlewares.append(guard)
 
 
