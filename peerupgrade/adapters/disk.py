@@ -22,7 +22,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from peerupgrade.adapters.posix import IS_POSIX
+from peerupgrade.adapters.posix import IS_POSIX, keep_from_forks
 from peerupgrade.adapters.replacing import open_draft
 from peerupgrade.compat import first_format
 from peerupgrade.core.messages.effects import PersistedState
@@ -174,6 +174,11 @@ class FileDisk:
                 f"the directory {directory} is in use by another process",
                 hint="stop that process, or give each node its own name and state_dir",
             ) from error
+        keep_from_forks(self)
+
+    def fileno(self) -> int:
+        """Return the descriptor that holds the lock, or -1 after `close`."""
+        return self._directory_fd
 
     def load(self) -> PersistedState:
         """Return the last saved state, or an empty one.
@@ -254,7 +259,8 @@ class FileDisk:
         """Close the file and release the directory."""
         self._close_file()
         fcntl.flock(self._directory_fd, fcntl.LOCK_UN)  # a forked process may have a copy
-        os.close(self._directory_fd)
+        fd, self._directory_fd = self._directory_fd, -1
+        os.close(fd)
 
 
 def _slot(number: int, payload: bytes, slot_bytes: int) -> bytes:

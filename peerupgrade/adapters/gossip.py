@@ -36,6 +36,7 @@ from peerupgrade.adapters.addresses import (
 )
 from peerupgrade.adapters.advertising import follows_store, source_towards_store
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.posix import keep_from_forks
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.gossip_key import StoredKey
 from peerupgrade.core.messages.packets import Packet
@@ -140,6 +141,7 @@ class GossipLink:
             await resolve_one("advertise", advertise) if advertise else (host, 0)
         )
         udp, listener = bind(host, port)
+        keep_from_forks(udp, listener)
         address = to_text((public_host, public_port or udp.getsockname()[1]))
         return cls((udp, listener), address, frames, keyring_file)
 

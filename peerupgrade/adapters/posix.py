@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from typing import Protocol
+from weakref import WeakSet
 
 from peerupgrade.errors import ConfigError
 
@@ -34,3 +36,31 @@ def after_fork(in_child: Callable[[], object]) -> None:
     """Call a function in each process that is forked from this one."""
     if IS_POSIX:
         os.register_at_fork(after_in_child=in_child)
+
+
+class _File(Protocol):
+    def fileno(self) -> int: ...
+
+
+_private: WeakSet[_File] = WeakSet()
+
+
+def keep_from_forks(*files: _File) -> None:
+    """Keep forked children from holding these locks or ports after this process has ended.
+
+    The `fileno` of a file that is closed must be negative.
+    """
+    _private.update(files)
+
+
+def _let_go() -> None:
+    # The descriptors are replaced, not closed, because their inherited owners may still close them.
+    for fd in [file.fileno() for file in _private]:
+        if fd >= 0:
+            nothing = os.open(os.devnull, os.O_RDWR)
+            os.dup2(nothing, fd, inheritable=False)
+            os.close(nothing)
+    _private.clear()
+
+
+after_fork(_let_go)

@@ -11,6 +11,7 @@ import errno
 import socket
 from dataclasses import dataclass
 
+from peerupgrade.adapters.posix import keep_from_forks
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import is_wildcard, split_address
 
@@ -23,6 +24,9 @@ class Listener:
 
     host: str
     sockets: list[socket.socket]
+
+    def __post_init__(self) -> None:
+        keep_from_forks(*self.sockets)
 
     def url(self, *, tls: bool) -> str:
         """Return the base URL with the actual port. For a wildcard address, it uses loopback."""

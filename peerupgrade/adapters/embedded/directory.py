@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from typing import Self
 
+from peerupgrade.adapters.posix import keep_from_forks
 from peerupgrade.errors import ConfigError
 
 POLL_S = 0.002
@@ -54,11 +55,17 @@ class DirectoryLock:
     def name_server(self, pid: int) -> None:
         """Write the Redis server's process id into the lock file, for use in error messages."""
         _rewrite(self.fd, f"{os.getpid()} {pid}\n")
+        keep_from_forks(self)  # only now, because the server has to inherit the lock
+
+    def fileno(self) -> int:
+        """Return the descriptor that holds the lock, or -1 after `release`."""
+        return self.fd
 
     def release(self) -> None:
         """Release the lock."""
         _rewrite(self.fd, "")
-        os.close(self.fd)
+        fd, self.fd = self.fd, -1
+        os.close(fd)
 
 
 def _check_holders(fd: int, directory: Path, *, last_try: bool) -> None:
