@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import os
 from dataclasses import fields, replace
+from io import FileIO
 from itertools import count
 from pathlib import Path
 
 from peerupgrade.adapters.disk import WORKER_LOCK, open_state_directory
-from peerupgrade.adapters.posix import IS_POSIX
+from peerupgrade.adapters.posix import IS_POSIX, keep_from_forks
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.forks import servers
@@ -26,6 +27,8 @@ from peerupgrade.settings import Settings, WorkerSettings
 
 if IS_POSIX:
     import fcntl
+
+_locks: list[FileIO] = []
 
 
 def worker_settings(settings: Settings) -> Settings:
@@ -82,4 +85,6 @@ def _lock(directory: Path) -> bool:
     except BlockingIOError:
         os.close(file)
         return False
+    _locks.append(FileIO(file, closefd=False))
+    keep_from_forks(_locks[-1])
     return True  # the file stays open, and with it the lock
