@@ -38,7 +38,7 @@ def test_a_simulated_run(seed, tmp_path, monkeypatch):
 
 
 def test_a_script_that_differs_is_noticed(tmp_path, monkeypatch):
-    wrong = Script("_clock", "_server", "_prelude", "admit")
+    wrong = Script("_clock", "_server", "_broadcast", "_prelude", "admit")
     wrong.source = wrong.source.replace("now_ms = time[1] * 1000", "now_ms = 1 + time[1] * 1000")
     monkeypatch.setitem(store._SCRIPTS, Admit, wrong)
     events = simulate(0, monkeypatch)

@@ -4,6 +4,9 @@ Theory of operation: a message is only a hint. Messages are lost together with t
 each (re)subscription is reported as `Subscribed`, and the receiver then reads what it has missed.
 The connections of a hung server stay open, so silence is answered with a PING. While the master
 sends heartbeats, there is no silence.
+
+All databases of a server share its channels, and older releases know only those channels. So each
+message names its database, and those of another database are dropped.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import re
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from typing import TypeAlias
@@ -29,6 +33,7 @@ from peerupgrade.wire.record_changes import read_broadcast
 _log = logging.getLogger(__name__)
 
 _BACKOFF_S = (0.05, 2.0)
+_DATABASE, _DATABASE_CHARS_MAX = re.compile(r',"database":"(\d+)"\}$'), 40
 
 ReadBroadcast: TypeAlias = Callable[[str, ClusterRecord | None], Broadcast | None]
 
@@ -118,6 +123,9 @@ class RedisBus:
         """
 
         def receive_text(text: str) -> None:
+            named = _DATABASE.search(text[-_DATABASE_CHARS_MAX:])
+            if named and int(named[1]) != self._client.url.db:
+                return
             if self._receipts is not None:
                 self._receipts.hear(text)
             message = self.read(text, self._known())

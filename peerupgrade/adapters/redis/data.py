@@ -71,8 +71,10 @@ _WRITE = Script("_clock", "_data", "write")
 _WRITE_PART = Script("_clock", "_server", "_data", "_partition", "write")
 _IMPORT = Script("_clock", "_server", "_data", "_partition", "import")
 _REMOVE = Script("_clock", "_data", "remove")
-_CONVERT = Script("_clock", "_server", "_prelude", "_data", "convert")
-_CONVERT_PART = Script("_clock", "_server", "_prelude", "_data", "_partition", "convert")
+_CONVERT = Script("_clock", "_server", "_broadcast", "_prelude", "_data", "convert")
+_CONVERT_PART = Script(
+    "_clock", "_server", "_broadcast", "_prelude", "_data", "_partition", "convert"
+)
 _MAGIC = b"pu1"
 _HINT = "check whether another program uses the same keys"
 _MISSING = StoredDocument("", 0, b"")
@@ -298,7 +300,7 @@ class RedisData:
         }
         origin = ("id", "incarnation", "generation", "raised_revision")
         ask |= dict(zip(origin, _origin(request.origin), strict=True))
-        channels = (self._keys.record_channel, self._keys.members_channel)
+        channels = self._keys.targets(self._small.url.db)
         args: list[Arg] = [*channels, msgspec.json.encode(ask)]
         for result in request.results:
             args += (result.key, result.format, result.stamp, result.payload, result.error)

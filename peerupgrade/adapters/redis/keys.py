@@ -140,6 +140,10 @@ class Keys:
         """The pub/sub channel on which all nodes hear about changes of the cluster's state."""
         return self._named("record!")
 
+    def targets(self, database: int) -> tuple[str, str]:
+        """Return the channels of the record and the members, in the form of `_broadcast.lua`."""
+        return f"{database}{self.record_channel}", f"{database}{self.members_channel}"
+
     def node_channel(self, node_id: str) -> str:
         """Return the pub/sub channel for messages to one node."""
         return f"{self.record_channel}{node_id}"

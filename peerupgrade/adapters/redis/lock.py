@@ -42,10 +42,10 @@ _log = logging.getLogger(__name__)
 
 _SCRIPTS: Mapping[type[LockRequest], Script] = {
     AcquireLock: Script("lock_acquire"),
-    ExtendLock: Script("lock_extend"),
-    ReleaseLock: Script("lock_release"),
+    ExtendLock: Script("_broadcast", "lock_extend"),
+    ReleaseLock: Script("_broadcast", "lock_release"),
 }
-_EXTEND_ON_STORE = Script("_server", "lock_extend")
+_EXTEND_ON_STORE = Script("_server", "_broadcast", "lock_extend")
 _UPTIME_ERROR_S = 1.0  # servers report their uptime in whole seconds
 
 
@@ -80,7 +80,7 @@ class RedisLockServer:
     def __init__(self, link: RedisLink, cluster: str, *, ttl_s: float, is_store: bool) -> None:
         self._link = link
         self._keys = Keys(cluster)
-        self._channel = self._keys.record_channel if is_store else ""
+        self._channel = self._keys.targets(link.url.db)[0] if is_store else ""
         self._ttl_s = ttl_s
         self._timeout_s = lock_timeout_s(ttl_s)
         self._connection: asyncio.Task[_Voter] | None = None

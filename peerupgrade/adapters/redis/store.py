@@ -136,10 +136,11 @@ _PARTS: Mapping[type[Request], tuple[str, ...]] = {
 }
 _FIRST = ("_clock", "_server", "_receipts")
 _SCRIPTS = {
-    kind: Script(*_FIRST, "_prelude", *_PARTS.get(kind, ()), name) for kind, name in _NAMES.items()
-} | {Report: Script(*_FIRST, "_few", "_prelude", "report")}
+    kind: Script(*_FIRST, "_broadcast", "_prelude", *_PARTS.get(kind, ()), name)
+    for kind, name in _NAMES.items()
+} | {Report: Script(*_FIRST, "_few", "_broadcast", "_prelude", "report")}
 _IN_PARTITION: Mapping[type[Request], Script] = {
-    kind: Script(*_FIRST, "_prelude", "_data", "_partition", _NAMES[kind])
+    kind: Script(*_FIRST, "_broadcast", "_prelude", "_data", "_partition", _NAMES[kind])
     for kind in (Audit, ReadSnapshot)
 }
 _PLAIN: Mapping[str, Callable[[View], Reply]] = {
@@ -211,7 +212,7 @@ class RedisStore:
         )
         self._keys = Keys(cluster)
         self._control_keys = self._keys.control
-        self._record_channel = self._keys.record_channel
+        self._targets = self._keys.targets(link.url.db)
         self._members_channel = self._keys.members_channel
         self._replicas = Replicas(min_replicas, wait_ms)
         self.client = connect(timeout_s=timeout_s)
@@ -282,7 +283,8 @@ class RedisStore:
 
         This method does not wait, and the message may be lost.
         """
-        self.client.post(b"PUBLISH", self._members_channel, broadcast_to_text(message))
+        text = b'%s,"database":"%d"}' % (broadcast_to_text(message)[:-1], self.client.url.db)
+        self.client.post(b"PUBLISH", self._members_channel, text)
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the log of the cluster's changes, newest first.
@@ -365,7 +367,7 @@ class RedisStore:
         known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))
         mark = "" if known is None else mark_of(known)
-        args = (self._record_channel, self._members_channel, ask, mark)
+        args = (*self._targets, ask, mark)
         writes = not isinstance(request, ControlRead)
         try:
             answer = await self.receipts.run(line, script, names, *args, writes=writes)

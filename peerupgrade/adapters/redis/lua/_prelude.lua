@@ -65,7 +65,7 @@ local function refused(rule, other, tombstone)
 end
 
 local function publish_json(channel, json)
-  redis.call('PUBLISH', channel, receipt and '{"receipt":"' .. receipt .. '",' .. string.sub(json, 2) or json)
+  broadcast(channel, receipt and '{"receipt":"' .. receipt .. '",' .. string.sub(json, 2) or json)
 end
 
 local function publish(channel, message)

@@ -15,7 +15,7 @@ if tonumber(ARGV[3]) > tonumber(epoch) then
 end
 if ARGV[4] ~= '' then
   local known = redis.call('HMGET', KEYS[1], 'epoch', 'revision', '_members_revision')
-  redis.call('PUBLISH', ARGV[4], cjson.encode({
+  broadcast(ARGV[4], cjson.encode({
     kind = 'master_heartbeat',
     epoch = ARGV[3],
     record_epoch = known[1] or '0',

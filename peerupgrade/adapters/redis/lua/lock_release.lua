@@ -8,6 +8,6 @@ if redis.call('GET', KEYS[3]) ~= ARGV[1] then
 end
 redis.call('DEL', KEYS[3])
 if ARGV[2] ~= '' then
-  redis.call('PUBLISH', ARGV[2], cjson.encode({kind = 'lock_released'}))
+  broadcast(ARGV[2], cjson.encode({kind = 'lock_released'}))
 end
 return {1, 0, epoch}
