@@ -6,15 +6,16 @@ import json
 import pickle
 from dataclasses import asdict, fields, replace
 from types import MappingProxyType
+from unittest import mock
 
 import msgspec
 import pytest
 
-from peerupgrade import ConfigError, Settings
+from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.probes.installed_version import read_installed
 from peerupgrade.reading.sources import host_name, variable_name
-from peerupgrade.settings import ignored_variables
+from peerupgrade.settings import DECLARED, ignored_variables
 from peerupgrade.testing import rolling
 
 GIVEN = {"name": "a", "installed": "1.0"}
@@ -228,3 +229,29 @@ def test_an_agent_accepts_an_empty_list_of_changes(source, installed, monkeypatc
     settings = configuration.settings_with(asyncio.run(read_installed(configuration, None)))
     assert settings.installed == (installed or "0")
     assert settings.has_changes == ("changes" in configuration.node) == (not installed)
+
+
+@pytest.mark.parametrize("name", sorted(DECLARED.keys() - {*GIVEN, "ephemeral"}))
+def test_a_declared_default_means_the_same_as_no_value(name):
+    given = GIVEN | {"ephemeral": True}
+    assert Settings(**given, **{name: DECLARED[name].default}) == Settings(**given)
+
+
+def test_an_unknown_variable_is_named_without_its_value(monkeypatch, caplog):
+    for name in ("STORE_URL", "SERVICE_HOST", "DEBUG", "ZONE"):
+        monkeypatch.setenv(f"PEERUPGRADE_{name}", "hidden")
+    Settings.from_env(**GIVEN)
+    assert caplog.messages == [
+        "PEERUPGRADE_STORE_URL is not a setting of this node and has no effect: did you mean"
+        " PEERUPGRADE_STORE?"
+    ]
+
+
+@pytest.mark.parametrize("standalone", [False, True])
+def test_the_settings_of_a_node_can_be_patched(standalone):
+    node = Node(settings := Settings(**GIVEN, standalone=standalone))
+    with mock.patch.object(node, "settings") as stand_in:
+        with mock.patch.object(node, "settings", replace(settings, zone="z")):
+            assert node.settings.zone == "z"
+        assert node.settings is stand_in
+    assert node.settings is settings

@@ -8,6 +8,7 @@ import time
 
 import pytest
 
+from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.client import StoreClient
@@ -357,3 +358,24 @@ async def test_a_refused_ping_is_a_sign_of_life(name):
         subscribed(f"redis://127.0.0.1:{port}", name, ping_s=0.05) as heard,
     ):
         await until(heard, Subscribed(), LockReleased())
+
+
+@pytest.mark.asyncio
+async def test_a_cluster_of_the_same_name_in_another_database_is_not_heard(server, name):
+    async with (
+        clients_of(server, name) as (raw, _),
+        subscribed(server.url, name) as record,
+        subscribed(server.url, name, members=True) as members,
+        subscribed(other := server.url.replace("db=0", "db=1"), name) as its_own,
+    ):
+        for heard in (record, members, its_own):
+            await until(heard, Subscribed())
+        given = {"cluster": name, "installed": "1", "quarantine_s": 0, "bake_s": 0}
+        async with Node(Settings(store=other, ephemeral=True, **given)) as node:
+            node.installed_changed("2")
+            await node.wait_migrated("2")
+        for channel in (Keys(name).record_channel, Keys(name).members_channel):
+            await raw.publish(channel, FREED)  # as an older release sends it
+        await until(record, Subscribed(), LockReleased())
+        await until(members, Subscribed(), LockReleased())
+        assert len(its_own) > 2

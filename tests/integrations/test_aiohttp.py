@@ -125,3 +125,31 @@ async def test_a_failed_startup_raises_no_version():
         await runner.setup()
     await runner.cleanup()
     assert (node.acting, node.is_running) == ("1.0", False)
+
+
+@pytest.mark.parametrize("is_inner", [False, True], ids=["application", "sub-application"])
+@pytest.mark.parametrize("place", range(3))
+async def test_the_node_runs_around_every_context_and_cleanup(place, is_inner):
+    node = Node(Settings(standalone=True, changes=[]))
+    app, outer, seen = web.Application(), web.Application(), []
+
+    async def context(_app):
+        seen.append(node.is_running)
+        yield
+        seen.append(node.is_running)
+
+    async def cleanup(_app):
+        seen.append(node.is_running)
+        raise OSError("cannot close")
+
+    steps = [lambda: app.cleanup_ctx.append(context), lambda: app.on_cleanup.append(cleanup)]
+    steps.insert(place, lambda: add_node(app, node))
+    for step in steps:
+        step()
+    if is_inner:
+        outer.add_subapp("/inner", app)
+    runner = web.AppRunner(outer if is_inner else app)
+    await runner.setup()
+    with pytest.raises(OSError, match="cannot close"):
+        await runner.cleanup()
+    assert (seen, node.is_running) == ([True] * 3, False)

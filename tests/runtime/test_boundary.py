@@ -147,3 +147,28 @@ async def test_a_stop_lets_a_hook_in_a_thread_finish(cluster, cancels_all):
     threading.Timer(0.2, may_end.set).start()
     await node.stop()
     assert [hook.finished for hook in cluster.store.state.steps.values()] == [True]
+
+
+@pytest.mark.asyncio
+async def test_nothing_runs_beside_a_short_plain_hook(monkeypatch):
+    monkeypatch.setattr("peerupgrade.runtime.program.hook_thread._HOLD_S", WAIT_S)
+    loop, handled = asyncio.get_running_loop(), threading.Event()
+
+    def hook(_context):
+        loop.call_soon_threadsafe(handled.set)
+        assert not handled.wait(0.2)
+
+    await HookThread().call(hook, None)
+
+
+async def test_a_plain_hook_has_the_thread_of_its_test_and_can_use_the_node(cluster):
+    threads = []
+
+    def release(node):
+        @node.migration("2.0")
+        def convert(context):
+            node.run_sync(context.save(1))
+            threads.append(threading.current_thread())
+
+    await raised(cluster, release)
+    assert threads == [threading.current_thread()]

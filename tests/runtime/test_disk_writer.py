@@ -102,6 +102,8 @@ class _SlowDisk:
 class _Quiet:
     """A core that has one thing to remember, and nothing else to say."""
 
+    lock, config = SimpleNamespace(ttl_s=3), SimpleNamespace(lease_s=0)
+
     def handle(self, now, event):
         del now
         return [Persist(PersistedState())] if event is None else []

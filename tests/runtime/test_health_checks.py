@@ -1,6 +1,7 @@
 """What a program is asked, and what counts as an answer."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -62,3 +63,10 @@ async def test_all_are_asked_alike():
     made = checks(well)
     with pytest.raises(ConfigError, match="must share one probing"):
         made.register(broken, Probing(interval_s=1.0))
+
+
+@pytest.mark.asyncio
+async def test_a_plain_check_that_overruns_its_limit_has_failed():
+    checks = HealthChecks()
+    checks.register(lambda: time.sleep(0.05), Probing(timeout_s=0.01))
+    assert await checks.run() == "no answer within 0.01 s"

@@ -142,3 +142,14 @@ async def test_a_late_source_of_passwords_is_asked(tmp_path):
     async with Node(Settings(ephemeral=True, changes=[], store=store % "outdated-1")) as node:
         node.on_refused_password(lambda: store % "renewed-2")
         assert internals_of(node).started.operations().links[0].access.renew()
+
+
+async def test_the_log_calls_a_program_healthy_only_once_it_has_a_check(cluster, caplog):
+    caplog.set_level("INFO")
+    node = await cluster.start("a", "1.0", Node.expect_startup)
+    node.startup_done()
+    await cluster.advance(seconds=10)
+    assert "healthy" not in caplog.text
+    node.on_health(lambda: True)
+    await cluster.advance(seconds=10)
+    assert "is healthy now" in caplog.text

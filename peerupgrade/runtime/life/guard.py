@@ -85,7 +85,7 @@ class Guard:
                 return self._around_coroutine(lambda: result)()
             if inspect.isasyncgen(result):
                 return self._around_async_generator(lambda: result)()
-            if inspect.isgenerator(result) and inspect.getgeneratorstate(result) == "GEN_CREATED":
+            if inspect.isgenerator(result) and _is_unbegun(result, function):
                 return self._around_generator(lambda: result)()
             return result
 
@@ -140,6 +140,12 @@ class Guard:
                             step, sent = inner.athrow, error
 
         return guarded
+
+
+def _is_unbegun(generator: Generator[Any, Any, Any], function: Callable[..., Any]) -> bool:
+    """Return True if a generator is the whole body of a function, and not a mere result of it."""
+    is_body = inspect.isgeneratorfunction(inspect.unwrap(function))
+    return is_body and inspect.getgeneratorstate(generator) == inspect.GEN_CREATED
 
 
 class _Context:
