@@ -160,6 +160,8 @@ def _signature(name: str, thing: Any) -> str:
     signature = inspect.signature(function)
     if inspect.isclass(thing):
         start, end = "class", ""
+    elif signature.return_annotation == "Guard":
+        start, end = "with" if name.endswith("_sync") else "async with", ""
     elif function is not thing and inspect.isasyncgenfunction(function):
         start, end = "async with", ""
     elif function is not thing and inspect.isgeneratorfunction(function):
