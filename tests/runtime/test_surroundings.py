@@ -1,4 +1,4 @@
-"""A node starts beside the orphans of its predecessor, and under a clock that stands still."""
+"""A node starts and stops beside forked processes, and under a clock that stands still."""
 
 import socket
 import subprocess
@@ -44,3 +44,29 @@ def test_an_orphan_holds_no_lock_and_no_port(tmp_path):
 
 def test_a_standalone_node_starts_and_stops_under_a_frozen_clock():
     subprocess.run([sys.executable, "-c", FROZEN], check=True, timeout=WAIT_S)
+
+
+STOPPED = """
+import os, sys, time, peerupgrade
+from contextvars import Context
+node = peerupgrade.Node(peerupgrade.Settings(name="a", installed="1", state_dir=sys.argv[1]))
+node.start_in_thread()
+reading, writing = os.pipe()
+if os.fork() == 0:
+    with node.guard_sync():
+        os.write(writing, b".")
+        while node.is_running:
+            time.sleep(0.01)
+        Context().run(node.is_active, "1")  # as in another thread
+    os._exit(0)
+os.read(reading, 1)
+print("stops", file=sys.stderr)
+node.stop_thread()
+os.wait()
+"""
+
+
+def test_an_orderly_stop_logs_no_warning_while_a_child_finishes_its_work(tmp_path):
+    command = [sys.executable, "-c", STOPPED, str(tmp_path)]
+    output = subprocess.check_output(command, stderr=subprocess.STDOUT, timeout=WAIT_S)
+    assert output.endswith(b"stops\n")

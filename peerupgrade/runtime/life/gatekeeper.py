@@ -26,7 +26,7 @@ from peerupgrade.runtime.program.guards import (
     Guards,
     Operation,
 )
-from peerupgrade.runtime.program.standing import NOT_STARTED, Standing
+from peerupgrade.runtime.program.standing import NOT_STARTED, STOPPING, Standing
 
 _log = logging.getLogger("peerupgrade")
 
@@ -56,7 +56,7 @@ class Gatekeeper:
         if behaviour is None:
             standing = self.standing()
             behaviour = standing.behaviour(self._process.run.guards.now_s()) or standing.last
-            if not standing.is_running:
+            if not standing.is_running and standing.reason != STOPPING:
                 self._warn_of_fixed_answers(standing)
         if behaviour is None or behaviour == UNKNOWN:
             return self._declared.settings.ephemeral and self._answer_unknown(wanted, fallback)

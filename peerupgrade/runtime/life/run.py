@@ -51,7 +51,7 @@ from peerupgrade.runtime.operators.serving import Listening, serve
 from peerupgrade.runtime.program.guards import (
     Guards,
 )
-from peerupgrade.runtime.program.standing import NOT_STARTED, Standing, standing_of
+from peerupgrade.runtime.program.standing import NOT_STARTED, STOPPING, Standing, standing_of
 from peerupgrade.runtime.resources.connections import open_ports
 from peerupgrade.settings import ignored_variables
 from peerupgrade.wording.secrecy import masked
@@ -391,7 +391,7 @@ class Run:
         elif self.state is State.STOPPED:
             standing = standing.ended("it has stopped")
         elif self.state is State.STOPPING:  # running operations may still write
-            standing = replace(standing, is_running=False, reason="it is stopping")
+            standing = replace(standing, is_running=False, reason=STOPPING)
         self.standing = standing
         if self._declared.standalone is None and self._declared.startup.holds_back:
             self.guards.steady = None  # the uncached path notices that the startup asks a gate

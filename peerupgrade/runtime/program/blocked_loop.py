@@ -61,7 +61,7 @@ def _check(loop: asyncio.AbstractEventLoop, thread: int) -> None:
         loop.call_soon_threadsafe(response.release)
     except RuntimeError:  # the loop is closed
         return
-    if response.acquire(timeout=_BLOCKED_S):
+    if response.acquire(timeout=_BLOCKED_S) or not loop.is_running():  # the program may have ended
         return
     stack = traceback.format_stack(sys._current_frames().get(thread))  # noqa: SLF001
     _log.warning(

@@ -52,6 +52,7 @@ class Standing(Struct, frozen=True):
 
 
 NOT_STARTED = Standing()
+STOPPING = "it is stopping"  # the reason during an orderly stop
 
 
 def standing_of(membership: Membership) -> Standing:
