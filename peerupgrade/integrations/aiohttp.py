@@ -54,7 +54,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         app: An application that has not started. The middlewares that it already has run before the
             request's version is fixed.
         node: A node that is not running. It starts before every `cleanup_ctx` and `on_startup`
-            handler, and stops after every cleanup.
+            handler, and stops after every `on_cleanup` handler.
         unguarded: The paths of requests to pass through untouched, because they last long or must
             always work. Give them without the prefix of an outer application.
     """
