@@ -256,7 +256,7 @@ def test_a_failed_turn_shows_the_newest_probe():
         TurnStep.RETURN, TurnState.FAILED, note="not healthy within 9 s, its probes fail: 503"
     )
     for found, words in (
-        (HEALTHY, "is healthy"),
+        (HEALTHY, "shows no fault"),
         (health(note="refused"), "is unhealthy: refused"),
     ):
         shown = view(member("a", "2.0", turn_progress=work, health=found), rollout=rollout(turn()))

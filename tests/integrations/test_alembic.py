@@ -538,3 +538,15 @@ async def test_an_expansion_can_follow_a_contraction(cluster, engine, migrations
     await (await cluster.install("n1", "3.0", release_3)).wait_migrated("3.0")
     assert seen == ["id", "text", "words", "letters"]
     assert columns(engine) == ["id", "words", "letters"]
+
+
+async def test_a_schema_that_is_made_in_the_startup_takes_effect(cluster, engine, migrations):
+    await cluster.start("a", "1.0")
+    node = await cluster.install("a", "2.0", lambda node: node.expect_startup())
+    schema = Schema(node, engine.url.render_as_string(hide_password=False), migrations)
+    apply(schema, engine, "first", 0)
+    schema.backfill("2.0")(fill)
+    await node.wait_operating()
+    node.startup_done()
+    await node.wait_migrated("2.0", timeout_s=600)
+    assert columns(engine) == ["id", "words"]
