@@ -124,7 +124,7 @@ class Guard:
             inner, context = function(*args, **given), _Context()
             with context:
                 async with self._another():
-                    step, sent = inner.asend, None
+                    step, sent = inner.asend, None  # codespell:ignore
                     while True:
                         try:
                             value = await step(sent)
@@ -132,7 +132,7 @@ class Guard:
                             return
                         try:
                             with context:
-                                step, sent = inner.asend, (yield value)
+                                step, sent = inner.asend, (yield value)  # codespell:ignore
                         except GeneratorExit:  # the event loop may have closed `inner` already
                             await inner.aclose()
                             raise
