@@ -16,7 +16,6 @@ from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
 from peerupgrade.errors import SuspendedError
-from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR, Answers
 
@@ -64,14 +63,21 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 
     async def run(_: web.Application) -> AsyncIterator[None]:
         node.expect_startup()  # mutant: aiohttp startup
-        await cleanup.last.enter_async_context(running_reachable(node))
+        await node.start()
+        cleanup.last.push_async_callback(node.stop)
         starting = asyncio.create_task(report_startup())
         try:
+            await node.serve()
+            await _operating_or_failing(node)
             yield
         finally:
             starting.cancel()
             if not cleanup.is_sent:  # after a failed startup, aiohttp ends only the contexts
                 await cleanup.last.aclose()
+
+    async def operate(_: web.Application) -> AsyncIterator[None]:
+        await node.wait_operating()
+        yield
 
     async def report_startup() -> None:
         # No signal follows the last handler of `on_startup`, but the runner then freezes the app.
@@ -101,7 +107,25 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 
     app[NODE] = node
     app.cleanup_ctx.insert(0, run)
+    app.cleanup_ctx.append(operate)
     app.middlewares.append(guard)
+
+
+async def _operating_or_failing(node: Node) -> None:
+    """Wait until the node may serve, or until an `on_acting` callback has failed.
+
+    That callback may need what is opened by a context that was added before the node. It is tried
+    again, and the application waits for it after those contexts.
+    """
+    internals = internals_of(node)
+    failing = internals.wait_until(lambda: bool(internals.membership.failure))
+    waits = [asyncio.create_task(wait) for wait in (node.wait_operating(), failing)]
+    try:
+        done, _ = await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for wait in waits:
+            wait.cancel()
+    await asyncio.gather(*done)
 
 
 async def _guarded(

@@ -153,3 +153,20 @@ async def test_the_node_runs_around_every_context_and_cleanup(place, is_inner):
     with pytest.raises(OSError, match="cannot close"):
         await runner.cleanup()
     assert (seen, node.is_running) == ([True] * 3, False)
+
+
+async def test_a_callback_may_need_a_context_that_was_added_before_the_node():
+    node = Node(Settings(name="a", installed="1.0", listen=""), connect=Cluster().connect)
+    app, opened = web.Application(), {}
+
+    async def context(_app):
+        opened["versions"] = []
+        yield
+
+    node.on_acting(lambda version, _previous: opened["versions"].append(version))
+    app.cleanup_ctx.append(context)
+    add_node(app, node)
+    runner = web.AppRunner(app)
+    await runner.setup()
+    assert (opened["versions"], node.operating) == (["1.0"], "1.0")
+    await runner.cleanup()
