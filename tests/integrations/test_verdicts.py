@@ -10,6 +10,7 @@ import signal
 import time
 from contextlib import suppress
 from dataclasses import replace
+from uuid import uuid4
 
 import pytest
 from aiohttp import ClientError
@@ -21,7 +22,7 @@ from tests.support.waiting import WAIT_S, until
 
 __all__ = ["store"]
 
-TIMES = {"bake_s": 15, "lease_s": 3, "quarantine_s": 0}
+TIMES = {"bake_s": 1, "lease_s": 3, "quarantine_s": 0}
 GOOD = ("healthy", "scaled by SIGTERM", "recycled")
 BAD = ("failed startup", "exit 1", "killed again and again", "only errors")
 MORE_SERVERS = [
@@ -93,27 +94,27 @@ async def live(app, conduct, is_decided):
 @pytest.mark.asyncio
 @pytest.mark.parametrize(("server", "conduct", "becomes_active"), list(cells()))
 async def test_the_verdict(server, conduct, becomes_active, store, tmp_path):
-    def member(*changes):
-        times = TIMES | {"lease_s": 900}
+    def member(*changes, bake_s=0):
+        times = TIMES | {"lease_s": 900, "bake_s": bake_s}
         return Node(Settings(store=store, cluster="shop", ephemeral=True, changes=changes, **times))
 
-    def is_decided():
-        nonlocal deadline_s
-        if deadline_s is None:  # the server has started, however long that took
-            deadline_s = time.monotonic() + 1.5 * TIMES["bake_s"] + WAIT_S * becomes_active
-            tasks.create_task(previous.stop())
-        return worker.is_active("cents") or time.monotonic() > deadline_s
+    async def container(is_decided):
+        async with run(server, tmp_path / uuid4().hex, store, store, TIMES, conduct) as app:
+            await live(app, conduct, is_decided)
 
-    deadline_s, lives = None, 0
-    async with (
-        member("note-titles") as previous,
-        member("note-titles", "cents") as worker,
-        asyncio.TaskGroup() as tasks,
-    ):
-        while not lives or not is_decided():
-            lives += 1
-            async with run(server, tmp_path / str(lives), store, store, TIMES, conduct) as app:
-                await live(app, conduct, is_decided)
-        assert worker.is_active("cents") == becomes_active, (
-            await worker.operations.report()
-        ).blockers
+    async with member("note-titles") as previous:
+        began_s = time.monotonic()
+        await container(lambda: True)
+        # However slow the machine is, several containers must fit into one bake time.
+        bake_s = 3 * (time.monotonic() - began_s + TIMES["lease_s"])
+        async with member("note-titles", "cents", bake_s=bake_s) as worker:
+            await previous.stop()
+            deadline_s = time.monotonic() + 1.3 * bake_s + WAIT_S * becomes_active
+
+            def is_decided():
+                return worker.is_active("cents") or time.monotonic() > deadline_s
+
+            while not is_decided():
+                await container(is_decided)
+            report = await worker.operations.report()
+            assert worker.is_active("cents") == becomes_active, report.blockers

@@ -107,7 +107,7 @@ async def test_a_hold_and_a_store_that_is_down_keep_the_column(shop):
     shop.cluster.cut_off("a")
     assert "euros" in await shop.columns_after(10)
     shop.cluster.reconnect("a")
-    assert "euros" in await shop.columns_after(BAKE_S - 5)
+    assert "euros" in await shop.columns_after(9), "the previous release needs time to join"
     assert "euros" not in await shop.columns_after(15)
 
 
@@ -348,7 +348,7 @@ async def test_a_follow_up_revision_does_not_reopen_an_unrecorded_backfill(shop)
     shop.project.sql("DROP TABLE peerupgrade_progress")
     follow_up(shop)
     await shop.start("newer", "cents", bake_s=1)
-    await shop.cluster.advance(seconds=10)
+    await shop.cluster.advance(seconds=20)  # for the election of a master, too
     assert shop.project.sql("SELECT * FROM account") == [(1, None, 1250)]
 
 
