@@ -55,7 +55,8 @@ OWN_FILES = {
     "testing/gates.py": "Python modules, which declare their encoding",
     "integrations/sql/labels.py": "source code, which Python decodes",
     "upgradetest/processes.py": "what a program has printed",
-    "upgradetest/releases.py": "the first bytes of a database",
+    "upgradetest/packages.py": "what installers have written into an environment",
+    "upgradetest/database/locations.py": "the first bytes of a database",
     "ui/__init__.py": "the page in the package",
 }
 PLACES = (

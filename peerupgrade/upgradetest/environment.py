@@ -36,6 +36,7 @@ def inherited(store: str) -> dict[str, str]:
         for name, value in os.environ.items()
         if not name.startswith("PEERUPGRADE_") or name == "PEERUPGRADE_CLUSTER"
         if not re.fullmatch(r"REDIS_(HOST|PORT|PASSWORD)|GIT_(DIR|INDEX_FILE|WORK_TREE)", name)
+        if name != "UV_PROJECT_ENVIRONMENT"
     }
     address = re.fullmatch(r"redis://\w*:(?P<PASSWORD>.*)@(?P<HOST>.*):(?P<PORT>\d+)/0", store)
     assert address is not None
@@ -46,10 +47,10 @@ def inherited(store: str) -> dict[str, str]:
         "REDIS_URL": store,
         "PEERUPGRADE_STORE": store,
         "PYTHONUNBUFFERED": "1",
-        "no_proxy": _joined(
+        "no_proxy": joined(
             ",", os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), "127.0.0.1"
         ),
-        "PATH": _joined(os.pathsep, os.environ.get("PATH"), Path(sys.executable).parent),
+        "PATH": joined(os.pathsep, os.environ.get("PATH"), Path(sys.executable).parent),
     }
 
 
@@ -58,23 +59,9 @@ def _redirected(url: str, store: str) -> str:
     return store.removesuffix("0") + (database[1] if database else "0")
 
 
-def of_release(
-    directory: Path, variables: Mapping[str, str], *, is_installed: bool
-) -> dict[str, str]:
-    """Return the variables that make a release use its own programs and its own code."""
-    own = {"PATH": _joined(os.pathsep, binaries(directory), variables["PATH"])}
-    if is_installed:
-        return own | {"VIRTUAL_ENV": str(directory / ".venv")}
-    # An editable installation would otherwise give both releases the code of the working tree.
-    sources = (
-        [directory] if (directory / "src/__init__.py").exists() else [directory, directory / "src"]
-    )
-    return own | {"PYTHONPATH": _joined(os.pathsep, *sources, variables.get("PYTHONPATH"))}
-
-
 def binaries(directory: Path) -> str:
     """Return the part of a PATH that has the programs installed in a release."""
-    return _joined(os.pathsep, *(directory / name for name in _BINARIES))
+    return joined(os.pathsep, *(directory / name for name in _BINARIES))
 
 
 def with_own_venv(install: str) -> str:
@@ -86,5 +73,6 @@ def with_own_venv(install: str) -> str:
     return install
 
 
-def _joined(separator: str, *parts: object) -> str:
+def joined(separator: str, *parts: object) -> str:
+    """Join the parts that are not empty."""
     return separator.join(str(part) for part in parts if part)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
+import subprocess
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -16,12 +17,38 @@ from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.wording.secrecy import masked
 
-_TRACEBACK = "Traceback (most recent call last)"
+# As Python, Node.js or Java, and Go print them. The group is the type of the error.
+_TRACEBACK = re.compile(
+    r"Traceback \(most recent call last\):\n(?:.*\n)+?(?:[ |]*\| )?([\w.]+)(?::.*)?$"
+    r"|\b(\w*(?:Error|Exception|error))\b.*\n\s+at .*:\d"
+    r"|\b(panic)\b.*\n+goroutine \d",
+    re.MULTILINE,
+)
+_PYTHON_TRACEBACK = "Traceback (most recent call last)"
 _BYTES_MAX, _LINES_MAX, _LINE_CHARS_MAX = 500_000, 30, 300
 _GRACE_S = 2.0
 _REST_S, _BUSY_S_MAX = 0.25, 10.0
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _LIBRARY_FRAME = re.compile(r'(?m)^  File "[^"]*(?:/lib/python|<frozen)[^\n]*\n(?:    .*\n)*')
+
+
+def failing_at_any_line(command: str) -> str:
+    """Return a script that ends at the first line of a command that fails.
+
+    `set -e` alone would ignore a line such as `first && second` whose first part fails. So the
+    status is repeated after each line at which, according to the shell, a statement is complete.
+    """
+    if "\n" not in command.strip():
+        return command
+    script = "set -e\n"
+    for line in command.split("\n"):
+        script += f"{line}\n"
+        parsed = subprocess.run(
+            ["/bin/sh", "-nc", f"{{ {script}}}"], capture_output=True, check=False
+        )
+        if parsed.returncode == 0:
+            script += "(exit $?)\n"
+    return script
 
 
 class Process:
@@ -44,7 +71,7 @@ class Process:
         with self._log.open("ab") as log:
             self._process = await start_program(
                 self.name,
-                ("/bin/sh", "-c", command),
+                ("/bin/sh", "-c", failing_at_any_line(command)),
                 self._descendants,
                 stdout=log,
                 stderr=log,
@@ -75,16 +102,26 @@ class Process:
             log.seek(max(start, self.printed - _BYTES_MAX))
             return _COLOUR.sub("", log.read().decode(errors="replace"))
 
-    def has_traceback(self, start: int) -> bool:
-        """Return True if it has printed a traceback after the first `start` bytes."""
-        return _TRACEBACK in self._text(start)
+    def tracebacks(self, start: int = 0) -> set[str]:
+        """Return the types of the errors whose tracebacks follow the first `start` bytes."""
+        text = self._text(start)
+        types = {"".join(groups).rpartition(".")[2] for groups in _TRACEBACK.findall(text)}
+        # A logger may put the traceback into JSON, or a prefix before each of its lines.
+        return types or ({"Exception"} if _PYTHON_TRACEBACK in text else set())
 
     def output(self, start: int = 0) -> str:
         """Return the first traceback after `start`, without the frames of libraries; or the end."""
         text = self._text(start).replace(f"{self._log.parent}/", "")
         lines = _LIBRARY_FRAME.sub("", text).strip("\n").splitlines()
-        first = next((at for at, line in enumerate(lines) if _TRACEBACK in line), -_LINES_MAX)
+        first = next(
+            (at for at, line in enumerate(lines) if _PYTHON_TRACEBACK in line), -_LINES_MAX
+        )
         return "\n".join(masked(line)[:_LINE_CHARS_MAX] for line in lines[first:][:_LINES_MAX])
+
+    def copy_log(self, directory: Path, prefix: str) -> None:
+        """Write the end of its output to a file that is named after it, without known secrets."""
+        name = re.sub(r"\W+", "-", f"{prefix}{self.name.removeprefix('the ')}")
+        (directory / f"{name}.log").write_text(masked(self._text(0)), encoding="utf-8")
 
     async def rest(self) -> None:
         """Wait until it hardly uses the processor, the only sign that any worker is done."""

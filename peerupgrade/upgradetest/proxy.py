@@ -30,6 +30,7 @@ class Exchange:
     path: str
     server: Process
     printed: int
+    headers: list[tuple[str, str]]
     status: int = 0
 
     @property
@@ -56,7 +57,9 @@ class Proxy:
         if not self._servers:
             return web.Response(status=503)
         server = self._servers[len(self._exchanges) % len(self._servers)]
-        exchange = Exchange(request.method, request.raw_path, server, server.printed)
+        exchange = Exchange(
+            request.method, request.raw_path, server, server.printed, _passed(request.headers)
+        )
         self._exchanges.append(exchange)
         url = URL(f"http://{server.address}{request.raw_path}", encoded=True)
         is_socket = request.headers.get("Upgrade", "").lower() == "websocket"

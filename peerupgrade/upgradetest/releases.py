@@ -3,17 +3,36 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from peerupgrade.errors import ConfigError
 
-DEPENDENCIES = (".venv", "venv", "node_modules")
-_NOT_COPIED = (".git", "__pycache__", *DEPENDENCIES)
-_SQLITE = b"SQLite format 3\0"
+_NOT_COPIED = (".git", "__pycache__", ".venv", "venv", "node_modules")
+
+
+@dataclass(frozen=True)
+class Release:
+    """The copy of a release.
+
+    Attributes:
+        origin, top: The repository or directory that it was taken from, and its copy.
+        directory: Where its commands run.
+    """
+
+    origin: Path
+    top: Path
+    directory: Path
+
+    def relocated(self, text: str) -> str:
+        """Let the paths in a text lead to the copy, except those into a virtual environment."""
+        pattern = rf"(?<![\w/.-]){re.escape(str(self.origin))}(?![^/:'\"\n])(?!/\.?venv/)"
+        return re.sub(pattern, lambda _: str(self.top), text)
 
 
 def _git(*words: str, index: Path | None = None) -> str | None:
@@ -30,17 +49,18 @@ def is_in_repository() -> bool:
     return bool(_git("ls-files"))
 
 
-def copy_release(source: str, target: Path, *, links_dependencies: bool) -> Path:
-    """Copy a revision, a directory or, for "", the working tree. Return where its commands run.
+def copy_release(source: str, target: Path) -> Release:
+    """Copy a revision, a directory or, for "", the working tree.
 
     Raises:
         ConfigError: There is no such release, or it cannot be copied.
     """
     commit = source and _git("rev-parse", "--verify", "--end-of-options", f"{source}^{{commit}}")
-    origin = Path() if commit else Path(source)
+    origin = Path(source)
     try:
         if commit or (not source and is_in_repository()):
-            directory = _copy_repository(commit or "", target)
+            origin = Path(_git("rev-parse", "--show-toplevel") or "")
+            directory = _copy_repository(origin, commit or "", target)
         elif origin.is_dir():
             directory = _copy_directory(origin, target)
         else:
@@ -53,14 +73,10 @@ def copy_release(source: str, target: Path, *, links_dependencies: bool) -> Path
         raise ConfigError(f"{source or 'the working tree'} cannot be copied: {error}") from None
     if not directory.is_dir():
         raise ConfigError(f"{source} lacks this directory", hint="run the command further up")
-    for name in DEPENDENCIES if links_dependencies else ():
-        if (origin / name).is_dir() and not os.path.lexists(directory / name):
-            (directory / name).symlink_to((origin / name).resolve())
-    return directory
+    return Release(origin.resolve(), target, directory)
 
 
-def _copy_repository(commit: str, target: Path) -> Path:
-    top = Path(_git("rev-parse", "--show-toplevel") or "")
+def _copy_repository(top: Path, commit: str, target: Path) -> Path:
     if commit:
         _check_out(top, commit, target)
     else:
@@ -73,7 +89,32 @@ def _copy_repository(commit: str, target: Path) -> Path:
                     shutil.copy2(file, target / name, follow_symlinks=False)
                 else:  # a submodule
                     _copy_directory(file, target / name)
+    if head := commit or _git("rev-parse", "--verify", "HEAD"):
+        _add_history(head, target / ".git")
     return target / (_git("rev-parse", "--show-prefix") or "")
+
+
+def _add_history(commit: str, own: Path) -> None:
+    """Make the copy a repository, for builds that take their version from git.
+
+    It reads the original's objects. `git clone --shared` cannot do that for a shallow clone.
+    """
+    original = Path(_git("rev-parse", "--git-common-dir") or "").resolve()
+    tags = _git("for-each-ref", "--format=%(objectname) %(refname)", "refs/tags")
+    sha256 = "[core]\nrepositoryformatversion = 1\n[extensions]\nobjectformat = sha256"
+    files = {
+        "HEAD": commit,
+        "config": sha256 if len(commit) == 64 else "",
+        "objects/info/alternates": original / "objects",
+        "packed-refs": tags,
+    }
+    for directory in ("objects/info", "refs"):
+        (own / directory).mkdir(parents=True)
+    for name, text in files.items():
+        (own / name).write_bytes(os.fsencode(f"{text}\n" if text else ""))
+    with suppress(FileNotFoundError):
+        shutil.copy(original / "shallow", own)
+    _git(f"--git-dir={own}", f"--work-tree={own.parent}", "read-tree", commit, index=own / "index")
 
 
 def _check_out(top: Path, commit: str, target: Path) -> None:
@@ -105,14 +146,9 @@ def _copy_directory(origin: Path, target: Path) -> Path:
     return target
 
 
-def private_databases(directory: Path, since_s: float) -> Iterator[Path]:
-    """Yield the SQLite files that a release has written in its own copy, unseen by the other."""
+def files_in(directory: Path) -> Iterator[Path]:
+    """Yield the relative paths of a directory's files, without installed packages."""
     for parent, directories, names in os.walk(directory):
-        directories[:] = set(directories) - set(_NOT_COPIED)
-        for file in (Path(parent, name) for name in names if not name.startswith(".coverage")):
-            with suppress(OSError):
-                if file.is_file() and not file.is_symlink() and file.stat().st_mtime > since_s:
-                    with file.open("rb") as opened:
-                        is_database = opened.read(len(_SQLITE)) == _SQLITE
-                    if is_database:
-                        yield file.relative_to(directory)
+        directories[:] = sorted(set(directories) - set(_NOT_COPIED))
+        relative = Path(parent).relative_to(directory)
+        yield from (relative / name for name in sorted(names))

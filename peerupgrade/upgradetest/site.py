@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import tempfile
 import time
@@ -17,13 +18,15 @@ from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.upgradetest import environment
 from peerupgrade.upgradetest.clusters import Clusters
-from peerupgrade.upgradetest.plan import Plan
+from peerupgrade.upgradetest.packages import Packages
+from peerupgrade.upgradetest.plan import Plan, how_to_accept
 from peerupgrade.upgradetest.processes import Process
 from peerupgrade.upgradetest.proxy import Proxy, serving_proxy
 from peerupgrade.upgradetest.releases import copy_release, is_in_repository
-from peerupgrade.upgradetest.result import StageError
+from peerupgrade.upgradetest.result import NotTestedError, StageError
 
 OLD, NEW = "old", "new"
+CHECK = "the check"
 POLL_S = 0.03
 _START_SHARE = 0.1  # of the time limit, so that a server on the wrong port is soon noticed
 
@@ -33,33 +36,59 @@ class Site:
 
     Attributes:
         servers, workers: The running processes, by release.
-        directories: Where the commands of each release run, and for "" the check.
+        directories: Where the commands of each release run, and for "" `reset`.
+        check_directory: Where the check runs.
         data: A directory that all commands share.
         commands_s: The time spent waiting for the application.
+        stage: The number of the current stage.
     """
 
     def __init__(
-        self, plan: Plan, top: Path, store: str, proxy: Proxy, tell: Callable[[str], None]
+        self,
+        plan: Plan,
+        top: Path,
+        store: str,
+        proxy: Proxy,
+        progress: Callable[[str], None],
+        repeats: Site | None,
     ) -> None:
-        self.plan, self.proxy, self.tell, self.clusters = plan, proxy, tell, Clusters(store)
+        self.plan, self.proxy, self.clusters = plan, proxy, Clusters(store)
         self.servers: dict[str, Process] = {}
         self.workers: dict[str, list[Process]] = {}
         self.variables = environment.inherited(store)
-        self.data, self.commands_s = top / "data", 0.0
-        self._top, self._started = top, list[Process]()
+        self.top, self.data, self.commands_s, self.stage = top, top / "data", 0.0, 1
+        self._progress, self._started = progress, list[Process]()
+        self._packages: dict[str, Packages] = {}
+        self.logs = top / "logs"
+        self.logs.mkdir()
         self.data.mkdir()
-        sources = {OLD: plan.old, NEW: plan.new}
-        if plan.new and is_in_repository():
+        self.tell("copying the releases")
+        sources = {OLD: plan.old, NEW: plan.old if repeats else plan.new}
+        if plan.new and not repeats and (plan.check or plan.reset) and is_in_repository():
             sources[""] = ""
-        self.directories = {
-            name: copy_release(
-                source, top / (name or "check"), links_dependencies=not (plan.install and name)
-            )
-            for name, source in sources.items()
+        self._releases = {
+            name: copy_release(source, top / (name or "check")) for name, source in sources.items()
+        }
+        self.directories: dict[str, Path] = {
+            name: one.directory for name, one in self._releases.items()
         }
         self.directories.setdefault("", Path.cwd() if plan.new else self.directories[NEW])
+        self.check_directory: Path = self.directories[""]
         self._values = {name: str(self.directories[name]) for name in (OLD, NEW)}
         self._values |= {"url": proxy.url, "store": store, "data": str(self.data)}
+        if repeats:  # the check and its tools may exist only in the new release
+            self.directories[""] = repeats.directories[""]
+            self.check_directory = repeats.check_directory
+            self._values[NEW] = str(repeats.directories[NEW])
+
+    def tell(self, doing: str) -> None:
+        """Report progress."""
+        self._progress(f"stage {self.stage}: {doing}")
+
+    def settings(self, **values: str) -> dict[str, str]:
+        """Return the variables of the plan, with their placeholders replaced."""
+        values |= self._values
+        return {key: environment.filled(text, values, str) for key, text in self.plan.env.items()}
 
     @property
     def running(self) -> list[Process]:
@@ -67,7 +96,8 @@ class Site:
         return [*self.servers.values(), *(one for many in self.workers.values() for one in many)]
 
     @contextmanager
-    def _waiting_for_application(self) -> Iterator[None]:
+    def waiting_for_application(self) -> Iterator[None]:
+        """Count the time of a block as that of the application."""
         began_s = time.monotonic()
         try:
             yield
@@ -75,7 +105,7 @@ class Site:
             self.commands_s += time.monotonic() - began_s
 
     async def _start(self, name: str, command: str, release: str) -> Process:
-        own = self._top / f"{release or 'check'}-{len(self._started)}"
+        own = self.top / f"{release or 'check'}-{len(self._started)}"
         process = Process(name, own.with_suffix(".log"), release)
         port = str(free_port()) if release else self.proxy.url.rpartition(":")[2]
         process.address = f"127.0.0.1:{port}"
@@ -87,21 +117,19 @@ class Site:
             "PORT": port,
             "PEERUPGRADE_NAME": own.name,
             "XDG_STATE_HOME": str(own),
-            **{key: environment.filled(text, values, str) for key, text in self.plan.env.items()},
+            **self.settings(port=port),
         }
-        await process.start(
-            environment.filled(command, values), self.directories[release], variables
-        )
+        directory = self.check_directory if name == CHECK else self.directories[release]
+        await process.start(environment.filled(command, values), directory, variables)
         return process
 
     def _paths(self, release: str) -> Mapping[str, str]:
-        if not release:  # the caller's own tools come first
-            installed = environment.binaries(self.directories[NEW])
-            return {"PATH": os.pathsep.join((self.variables["PATH"], installed))}
-        is_installed = bool(self.plan.install)
-        return environment.of_release(
-            self.directories[release], self.variables, is_installed=is_installed
-        )
+        if release:
+            return self._packages[release].variables
+        own = self._packages.get("", self._packages[NEW])
+        installed = environment.binaries(Path(self._values[NEW]))
+        # For the check, the caller's own tools come first.
+        return own.of_caller | {"PATH": os.pathsep.join((own.of_caller["PATH"], installed))}
 
     async def run(self, name: str, command: str, release: str = "") -> Process:
         """Run a command until it ends, its time is over, or a server or worker has died."""
@@ -109,7 +137,7 @@ class Site:
             await self._start(name, command, release),
             time.monotonic() + self.plan.timeout_s,
         )
-        with self._waiting_for_application():
+        with self.waiting_for_application():
             while time.monotonic() < until_s:
                 if any(one.status is not None for one in (process, *self.running)):
                     break
@@ -139,9 +167,30 @@ class Site:
             self.tell(f"running {name}")
             self.require_alive(await self.run(name, command, release))
 
-    async def install(self, release: str) -> None:
-        """Install a release."""
-        await self._require("install", environment.with_own_venv(self.plan.install), release)
+    async def install(self) -> None:
+        """Give each release its own packages, or raise `NotTestedError`."""
+        plan = self.plan
+        try:
+            for name, copy in self._releases.items():
+                installs = bool(plan.install and name)
+                self._packages[name] = Packages(copy, self.variables, installs=installs)
+        except OSError as error:
+            reason = f"your installed packages cannot be copied: {str(error)[:200]}"
+            raise NotTestedError(reason, "Correct that, or give --install.") from None
+        if plan.install:
+            for release in (OLD, NEW):
+                await self._require("install", environment.with_own_venv(plan.install), release)
+            return
+        syncs = re.search(
+            r"\buv (run(?!.*--no-sync)|sync)|pip3? install", f"{plan.prepare}\n{plan.run}"
+        )
+        for file in self._packages[OLD].unfit_for(self._packages[NEW], syncs_python=bool(syncs)):
+            if (name := f"not-installed {file}") not in plan.accept:
+                raise NotTestedError(
+                    f"the releases differ in {file}, but would run with the same packages",
+                    "Give each its own, as in --install 'pip install -r requirements.txt' or"
+                    f" --install 'npm ci'. {how_to_accept(name)}",
+                )
 
     async def prepare(self, release: str) -> None:
         """Prepare the data for a release."""
@@ -156,9 +205,10 @@ class Site:
         await self._require("reset", self.plan.reset)
 
     async def start(self, release: str) -> None:
-        """Start the server and the workers of a release."""
-        await self.start_server(release)
-        await self.start_workers(release)
+        """Start the server and the workers of a release, if the plan has a server."""
+        if self.plan.run:
+            await self.start_server(release)
+            await self.start_workers(release)
 
     async def start_server(self, release: str) -> None:
         """Start a release's server, and wait until it answers."""
@@ -167,7 +217,7 @@ class Site:
         self.servers[release], timeout_s = server, self.plan.timeout_s
         limit_s = min(timeout_s, max(timeout_s * _START_SHARE, 60))
         try:
-            with self._waiting_for_application():
+            with self.waiting_for_application():
                 async with asyncio.timeout(limit_s):
                     while not await self._is_ready(server):
                         self.require_alive()
@@ -175,8 +225,13 @@ class Site:
         except TimeoutError:
             raise StageError(
                 f"{server.name} was not ready at {server.address}{self.plan.ready} within"
-                f" {limit_s:g} s; it must listen on {{port}} or $PORT",
+                f" {limit_s:g} s",
                 {server.name: server.output()},
+                f"If it starts slowly, give --timeout-s {2 * limit_s / _START_SHARE:g};"
+                " a start may take a tenth of that. Otherwise, let it listen on {port} or $PORT"
+                + (
+                    ", and answer the path of --ready without an error." if self.plan.ready else "."
+                ),
             ) from None
 
     async def _is_ready(self, server: Process) -> bool:
@@ -210,6 +265,21 @@ class Site:
         running, self.servers, self.workers = self.running, {}, {}
         await asyncio.gather(*(process.stop() for process in running))
 
+    def copy_logs(self, target: Path, prefix: str = "") -> None:
+        """Write the output of each command to a directory."""
+        for number, process in enumerate(self._started, 1):
+            process.copy_log(target, f"{prefix}{number:02}-")
+
+    def keep_logs(self) -> str:
+        """Return a private directory that outlives the site, with `logs`; "" if nothing has run."""
+        if not self._started:
+            return ""
+        self.copy_logs(self.logs)
+        kept = tempfile.mkdtemp(prefix="test-upgrade-logs-")
+        for file in self.logs.iterdir():
+            shutil.move(file, kept)
+        return kept
+
     async def close(self) -> None:
         """End everything that any command has started."""
         await self.clusters.close()
@@ -217,8 +287,13 @@ class Site:
 
 
 @asynccontextmanager
-async def open_site(plan: Plan, tell: Callable[[str], None]) -> AsyncIterator[Site]:
-    """Set up a site in a temporary directory, and leave nothing of it behind."""
+async def open_site(
+    plan: Plan, progress: Callable[[str], None], repeats: Site | None = None
+) -> AsyncIterator[Site]:
+    """Set up a site in a temporary directory, and leave nothing of it behind.
+
+    A site that `repeats` another has the same check, and the old release in both roles.
+    """
     stack = AsyncExitStack()
     try:
         temporary = tempfile.TemporaryDirectory(prefix="test-upgrade-", ignore_cleanup_errors=True)
@@ -226,9 +301,8 @@ async def open_site(plan: Plan, tell: Callable[[str], None]) -> AsyncIterator[Si
         server = EmbeddedServer(top / "store", tcp=True, persistent=False)
         await stack.enter_async_context(server)
         proxy = await stack.enter_async_context(serving_proxy())
-        tell("copying the releases")
         # redis-cli takes an empty user name literally.
-        site = Site(plan, top, server.url.replace("//:", "//default:"), proxy, tell)
+        site = Site(plan, top, server.url.replace("//:", "//default:"), proxy, progress, repeats)
         stack.push_async_callback(site.close)
         yield site
     finally:

@@ -1,11 +1,10 @@
-"""The stages of an upgrade test, and its verdict.
+"""The stages of an upgrade test.
 
 Theory of operation: the stages follow a deploy that is rolled back once, all on the same data. The
 test ends at the first failure, because that may have spoilt the data for later stages.
 
-A failure is blamed on the upgrade only if each release passes alone. The first stage shows that for
-the old release, and runs the check twice, because a check that cannot be repeated would fail at the
-second stage. The new release is tried alone, on empty data, only after a failure.
+The first stage runs the check twice, because a check that cannot be repeated would otherwise fail
+at the second stage. Without a check, only the stages that can migrate the database are run.
 """
 
 from __future__ import annotations
@@ -13,26 +12,25 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from itertools import product, takewhile
+from itertools import product
 
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.raising.contractions import HAS_DELAY
 from peerupgrade.core.reasons.member_reasons import contraction_due, contraction_stuck
-from peerupgrade.upgradetest.plan import Plan
-from peerupgrade.upgradetest.releases import private_databases
+from peerupgrade.upgradetest.database.locations import refuse_inherited_data
+from peerupgrade.upgradetest.inspection import Inspection
 from peerupgrade.upgradetest.result import (
     NotTestedError,
     StageError,
     StageResult,
     UpgradeTestResult,
-    Verdict,
 )
 from peerupgrade.upgradetest.rounds import Rounds
-from peerupgrade.upgradetest.site import NEW, OLD, POLL_S, Site, open_site
+from peerupgrade.upgradetest.site import NEW, OLD, POLL_S, Site
 from peerupgrade.wording.sentences import counted
 
 # The name of each stage, with the usual remedy for a failure in it.
-_STAGES = {
+STAGES = {
     "old release alone": "Let the check use only what both releases offer, and make it"
     " repeatable, for example with new names each time.",
     "old release, new one prepared": "The old release must work with the new schema. Only add in"
@@ -55,78 +53,65 @@ _STUCK_S = 10.0  # a killed master is replaced within this time
 _REPORT_S = 1.0
 
 
-async def run_upgrade_test(plan: Plan, progress: Callable[[str], None]) -> UpgradeTestResult:
-    """Run an upgrade test. `progress` is told what it does."""
-    began_s = time.monotonic()
-    result = UpgradeTestResult([StageResult(at, name) for at, name in enumerate(_STAGES, 1)])
+class Stages:
+    """One run through the stages, which fills `result` apart from its verdict.
 
-    def tell(doing: str) -> None:
-        passed = list(takewhile(lambda stage: stage.result == "passed", result.stages))
-        progress(f"stage {len(passed) + 1}: {doing}")
+    Attributes:
+        is_prepared: `prepare` has succeeded for the new release.
+    """
 
-    async with open_site(plan, tell) as site:
-        await _Test(site, result).run()
-    result.took_s, result.commands_s = (
-        round(time.monotonic() - began_s, 1),
-        round(site.commands_s, 1),
-    )
-    return result
-
-
-class _Test:
-    def __init__(self, site: Site, result: UpgradeTestResult) -> None:
-        self._site, self._clusters, self._result = site, site.clusters, result
+    def __init__(self, site: Site, repeats: Stages | None = None) -> None:
+        self._site, self._clusters, self._repeats = site, site.clusters, repeats
+        self.result = UpgradeTestResult([StageResult(*one) for one in enumerate(STAGES, 1)])
+        self.inspection = Inspection(site, self.result)
         self._rounds = Rounds(site)
         self._stopped: list[Member] = []
         self._had_node = False
+        self.is_prepared: bool = False
 
-    async def run(self) -> None:
-        steps = (
-            self._old,
-            self._prepared,
-            self._both,
-            self._rolled_back,
-            self._new,
-            self._complete,
+    async def run(self, last: int = len(STAGES)) -> StageError | None:
+        """Run the stages up to the number `last`, and return the first failure."""
+        plan, result = self._site.plan, self.result
+        steps = (  # each with the command without which it would test nothing
+            (self._old, plan.prepare or plan.run),
+            (self._prepared, plan.prepare),
+            (self._both, plan.run),
+            (self._rolled_back, plan.check),
+            (self._new, plan.check),
+            (self._complete, plan.check),
         )
-        for stage, step in zip(self._result.stages, steps, strict=True):
-            began_s, before = time.monotonic(), self._rounds.requests
-            error = await _failure_of(step)
-            stage.requests = self._rounds.requests - before
-            stage.took_s = round(time.monotonic() - began_s, 1)
-            if error is not None:
-                stage.result = "failed"
-                await self._blame(stage, error)
-                break
-            stage.result = "passed" if stage.requests else "left out"
-        self._result.notes += self._rounds.notes
+        for stage, (step, command) in zip(result.stages[:last], steps, strict=False):
+            stage.result = "left out"
+            if command and (error := await self._run_stage(stage, step)):
+                return error
+        if not plan.check:
+            result.not_tested.append("Requests, jobs and a rollback. They need --run and --check.")
+        result.not_tested += self.inspection.gaps()
+        error = await failure_of(self.inspection.require_migrated)
+        if error:
+            result.stages[1].result = "left out"
+        return error
 
-    async def _blame(self, stage: StageResult, error: StageError) -> None:
-        def conclude(verdict: Verdict, summary: str, error: StageError, remedy: str) -> None:
-            result.verdict, result.summary, result.remedy = verdict, summary, remedy
-            result.failure = error.failure
-
-        result, remedy = self._result, _STAGES[stage.name]
-        if isinstance(error, NotTestedError):
-            conclude("not_tested", "The upgrade was not tested.", error, error.remedy)
-        elif stage.number == 1:
-            is_of_check = stage.requests and not self._site.problem()
-            remedy = remedy if is_of_check else "Correct the command, or add --install."
-            conclude(
-                "release_fails", "The old release fails alone, before any upgrade.", error, remedy
+    async def _run_stage(
+        self, stage: StageResult, step: Callable[[], Awaitable[None]]
+    ) -> StageError | None:
+        began_s, tested = time.monotonic(), self.result.tested
+        self._site.stage = stage.number
+        error = await failure_of(step)
+        stage.requests = self._rounds.requests - tested.requests
+        if not error and (stage.requests or not self._site.plan.check):
+            stage.result = "passed"
+            error = await failure_of(
+                lambda: self._rounds.hear_out(is_first_stage=stage.number == 1)
             )
-        elif stage is not result.stages[-1] and (alone := await _failure_of(self._new_alone)):
-            summary = "The new release also fails alone, so this says nothing about the upgrade."
-            conclude("release_fails", summary, alone, "Correct the new release, or the check.")
-            result.notes.append(f"At stage {stage.number}: {error.failure.reason}.")
-            if not self._site.plan.reset:
-                result.notes.append(
-                    "Only the store and {data} were emptied for that. Other data needs --reset."
-                )
-        else:
-            conclude("upgrade_fails", f"The upgrade fails at stage {stage.number}.", error, remedy)
+        if error:
+            stage.result = "failed"
+        stage.took_s = round(time.monotonic() - began_s, 1)
+        tested.requests, tested.paths = self._rounds.requests, sorted(self._rounds.paths)
+        return error
 
-    async def _new_alone(self) -> None:
+    async def new_alone(self) -> None:
+        """Try the new release on empty data."""
         await self._site.reset()
         await self._site.prepare(NEW)
         await self._site.start(NEW)
@@ -143,34 +128,61 @@ class _Test:
 
     async def _old(self) -> None:
         site = self._site
+        if not site.plan.reset and not self._repeats:
+            await asyncio.to_thread(refuse_inherited_data, site.settings())
         try:
-            await site.install(OLD)
-            await site.install(NEW)
+            await site.install()
             await site.reset()
         except StageError as error:
-            failure = error.failure
-            raise NotTestedError(failure.reason, "Correct that command.", failure.output) from None
-        installed_s = time.time()
+            remedy = error.remedy or "Correct that command."
+            raise NotTestedError(error.failure.reason, remedy, error.failure.output) from None
+        self.inspection.mark_installed()
         await site.prepare(OLD)
         await site.start(OLD)
-        await self._rounds.run("with the old release alone", OLD, is_first_stage=True)
+        await self._choose_check()
         await self._rounds.run("for a second time on the same data", OLD, is_first_stage=True)
-        if file := next(private_databases(site.directories[OLD], installed_s), None):
-            problem = f"each release has its own copy of the database {file}"
-            if not any(site.data.iterdir()):
-                remedy = "Put it in {data}, as in --env DATABASE_URL=sqlite:///{data}/db."
-                raise NotTestedError(problem, remedy)
-            self._result.notes.append(f"Not all data was shared: {problem}.")
+        await self.inspection.begin()
         self._had_node = bool(await self._clusters.members())
         await self._clusters.hold()
 
+    async def _choose_check(self) -> None:
+        """Run the first round. If the check needs a new feature, take the old release's check."""
+
+        async def first_round() -> None:
+            self._rounds = Rounds(site)
+            await self._rounds.run("with the old release alone", OLD, is_first_stage=True)
+
+        site = self._site
+        if not (error := await failure_of(first_round)):
+            return
+        first = self._rounds
+        if self._repeats or site.problem() or not first.requests:
+            raise error
+        site.check_directory = site.directories[OLD]
+        if await failure_of(first_round):
+            self._rounds = first
+            raise error
+        self.result.not_tested.append(
+            "What the working tree adds to the check. That check fails on the old release, so the"
+            " old release's own check was used."
+        )
+
     async def _prepared(self) -> None:
-        await self._site.prepare(NEW)
+        async with self.inspection.around(self._rounds.latest, is_start=False):
+            error = await failure_of(lambda: self._site.prepare(NEW))
+            # A command that cannot run twice for one release explains no later failure.
+            if error and not (self._repeats and self._repeats.is_prepared):
+                raise error
+        self.is_prepared = True
+        # The check comes first, because a failed request says more than a finding alone.
         await self._rounds.run("with the old release", OLD)
+        self.inspection.require_no_finding()
 
     async def _both(self) -> None:
-        await self._site.start_server(NEW)
-        requests = max(2, self._result.stages[1].requests)
+        async with self.inspection.around(self._rounds.latest, is_start=True):
+            await self._site.start_server(NEW)
+        self.inspection.require_no_finding()
+        requests = max(2, len(self._rounds.latest))
         lengths = [length for length in _TURN_LENGTHS if length < requests]
         for length, (first, second) in product(lengths, ((OLD, NEW), (NEW, OLD))):
             await self._clusters.hold()  # only the new release may have a node
@@ -181,6 +193,10 @@ class _Test:
             await self._site.start_workers(NEW)
             await self._rounds.run("with the old server and new workers", OLD)
         await self._rounds.run("with all requests going to the new release", NEW)
+        await (
+            self.inspection.compare_definitions()
+        )  # a server may migrate after it has begun to listen
+        self.inspection.require_no_finding()
 
     async def _rolled_back(self) -> None:
         await self._restart(OLD)
@@ -192,7 +208,7 @@ class _Test:
         await self._rounds.run("after the second deploy", NEW)
 
     async def _complete(self) -> None:
-        clusters, notes = self._clusters, self._result.notes
+        clusters, notes = self._clusters, self.result.notes
         await clusters.forget(self._stopped)
         if not await clusters.members():
             notes.append("Stage 6 is left out, because no node has joined the test's store.")
@@ -239,7 +255,7 @@ class _Test:
             is_soon = all(one.bake_ms <= 1000 * _STUCK_S for one in await self._clusters.members())
             if is_soon or any(blocker.is_urgent for blocker in await self._clusters.blockers()):
                 await self._wait("a contraction", are_over)
-        self._result.notes += [f"Not tested: {evidence}." for evidence in await waiting()]
+        self.result.notes += [f"Not tested: {evidence}." for evidence in await waiting()]
 
     async def _wait(self, what: str, is_over: Callable[[], Awaitable[object]]) -> None:
         """Wait for the clusters, but not for a blocker that needs an operator."""
@@ -259,7 +275,8 @@ class _Test:
             await asyncio.sleep(3 * POLL_S)
 
 
-async def _failure_of(step: Callable[[], Awaitable[None]]) -> StageError | None:
+async def failure_of(step: Callable[[], Awaitable[None]]) -> StageError | None:
+    """Run a step, and return its failure instead of raising it."""
     try:
         await step()
     except StageError as error:

@@ -30,6 +30,7 @@ PROGRAMS = {
     "kvrocks": ("kvrocks=2.14.0", "kvrocks"),
     "mongodb-7.0": ("mongodb=7.0.34", "mongod"),
     "mongodb-8.0": ("mongodb=8.0.23", "mongod"),
+    "mysql": ("mysql-server=9.6.0", "mysqld"),
     "redis-6.2": ("redis-server=6.2.5", "redis-server"),
     "redis-7.4": ("redis-server=7.4.7", "redis-server"),
     "redis-8.8": ("redis-server=8.8.0", "redis-server"),

@@ -11,8 +11,10 @@ from aiohttp.test_utils import RawTestServer
 from yarl import URL
 
 from peerupgrade.errors import ConfigError
+from peerupgrade.upgradetest.answers import changed_places, facts_of
 from peerupgrade.upgradetest.environment import filled, inherited
 from peerupgrade.upgradetest.plan import read_plan
+from peerupgrade.upgradetest.processes import Process, failing_at_any_line
 from peerupgrade.upgradetest.proxy import serving_proxy
 from tests.guide.blocks import blocks
 from tests.support.programs import program
@@ -50,6 +52,62 @@ def test_only_placeholders_are_replaced():
     assert (
         filled("awk '{print}' ${data} {data}/x", {"data": "a b"}) == "awk '{print}' ${data} 'a b'/x"
     )
+
+
+@pytest.mark.parametrize("table", [".test_upgrade", ".upgrade-test", ""])
+def test_a_misspelt_table_is_refused(tmp_path, table):
+    (tmp_path / "toml").write_text(f"[tool.peerupgrade{table}]\nprepare = 'a'")
+    with pytest.raises(ConfigError, match="is unknown"):
+        read_plan(tmp_path / "toml", {"from": "main", "run": "a", "check": "b"})
+
+
+@pytest.mark.parametrize(
+    ("command", "printed"),
+    [
+        ("false\necho a", None),
+        ("false && true\necho a", None),
+        ("for n in 1; do\nfalse\necho a\ndone", None),
+        ("\n# it's fine\nfalse ||\necho a \\\n b\n", "a b\n"),
+        ("cat <<END\na\nEND\necho 'b\nc'", "a\nb\nc\n"),
+        ("set +e\nfalse\necho $?", "1\n"),
+    ],
+)
+def test_every_line_of_a_command_counts(command, printed):
+    script = failing_at_any_line(command)
+    done = subprocess.run(script, shell=True, capture_output=True, text=True, check=False)
+    assert (None if done.returncode else done.stdout) == printed
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "places"),
+    [
+        (['[{"price": 5}]'], ['[{"price": 0}]'], ["price"]),
+        (['[{"price": 5}]'], ['[{"price": 1}, {"price": 5.0, "new": 1}]'], []),
+        (['{"at": "2030-01-01T10:00:00Z"}'], ['{"at": "2030-01-01T10:01:00Z"}'], []),
+        (['{"uptime": 3}'] * 2, ['{"uptime": 9}', '{"uptime": 10}'], []),
+        (["<p>just now</p>"], ["<p>1 minute ago</p>"], []),
+        (["<td>5<td>a", "<td>5<td>b"], ["<td>5<td>c", "<td>5<td>d"], []),
+        (["<td>5<td>a", "<td>5<td>b"], ["<td>0<td>c", "<td>0<td>d"], ["<td>"]),
+    ],
+)
+def test_answers_that_differ_anyway_are_no_finding(before, after, places):
+    answers = ([facts_of(200, text) for text in texts] for texts in (before, after))
+    assert changed_places(*answers) == places
+
+
+@pytest.mark.parametrize(
+    ("text", "errors"),
+    [
+        ('Traceback (most recent call last):\n  File "a"\n    b\na.b.Gone: 7\n', {"Gone"}),
+        ('{"error": "Traceback (most recent call last):\\n ..."}', {"Exception"}),
+        ("TypeError: a is undefined\n    at job (/app.js:3:1)\n", {"TypeError"}),
+        ("http: panic serving: nil\ngoroutine 7 [running]:\n", {"panic"}),
+        ("Error: wrong password\nGET /login 401\n", set()),
+    ],
+)
+def test_tracebacks_are_told_apart_by_their_error(tmp_path, text, errors):
+    (tmp_path / "log").write_text(text)
+    assert Process("the server", tmp_path / "log").tracebacks() == errors
 
 
 async def echo(request):

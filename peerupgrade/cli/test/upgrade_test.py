@@ -17,6 +17,7 @@ from peerupgrade.cli.terminal.show import print_item, print_message, print_table
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
 from peerupgrade.reading.sources import pairs
+from peerupgrade.wording.sentences import counted
 
 if TYPE_CHECKING:
     from peerupgrade.upgradetest.result import UpgradeTestResult
@@ -62,19 +63,20 @@ def upgrade_test(  # noqa: PLR0913
     ] = None,
     output: Output = "table",
 ) -> int:
-    """Run your own check against two releases, at each stage of a rolling deploy.
+    """Find what breaks between two releases, at each stage of a rolling deploy.
 
-    The application can be in any language, and needs no node. Give it a disposable database. It
-    gets a new Redis as {store} and REDIS_URL, and a shared directory as {data}. The options can
-    also stand in pyproject.toml. Exit code: 0; 5 if the upgrade fails; 1 if a release fails alone,
-    or nothing was tested.
+    With --prepare, it compares the schemas. With --run and --check, it also runs your check against
+    both releases. The application can be in any language, and needs no node. Give it a disposable
+    database. It gets a new Redis as {store} and REDIS_URL, and a shared directory as {data}. The
+    options can also stand in pyproject.toml. Exit code: 0; 5 if the upgrade fails; 1 if a release
+    fails alone, or the upgrade was not tested.
 
     Examples:
-        peerupgrade test-upgrade --from main
+        peerupgrade test-upgrade --from main --prepare 'alembic upgrade head'
         peerupgrade test-upgrade --from v1 --run ./serve --check './try {url}'
     """
     from peerupgrade.upgradetest.plan import read_plan
-    from peerupgrade.upgradetest.stages import run_upgrade_test
+    from peerupgrade.upgradetest.verdict import run_upgrade_test
 
     options = {
         "from": old,
@@ -117,7 +119,7 @@ def _print_result(result: UpgradeTestResult) -> None:
             f"{one.number} {one.name}",
             one.result,
             one.requests or None,
-            f"{one.took_s} s" if one.requests else None,
+            f"{one.took_s} s" if one.result in ("passed", "failed") else None,
         )
         for one in result.stages
     )
@@ -136,10 +138,39 @@ def _print_result(result: UpgradeTestResult) -> None:
             print_table(("RELEASE", "STATUS", "REQUEST"), seen)
         for name, text in failure.output.items():
             _print_unwrapped(f"Output of {name}:\n{text}")
-        print()
-        print_item("What to do", [result.remedy])
+    _print_findings(result)
+    _print_section("What to do", [result.remedy] if failure else [])
+    tested = result.tested
+    paths = counted(len(tested.paths), "distinct path")
+    counts = {
+        f"{counted(tested.requests, 'request')} to {paths}.": tested.requests,
+        f"The schema of {counted(len(tested.tables), 'table')}.": len(tested.tables),
+        f"{counted(tested.answers, 'answer')} before and after the migration.": tested.answers,
+    }
+    _print_section("Tested", [text for text, count in counts.items() if count])
+    _print_section("Not tested", result.not_tested)
     for note in result.notes:
         _print_unwrapped(note)
+    if result.logs:
+        _print_unwrapped(f"The output of all commands is in {result.logs}")
+
+
+def _print_findings(result: UpgradeTestResult) -> None:
+    from peerupgrade.upgradetest.plan import how_to_accept
+
+    for one in result.findings:
+        heading = f"{one.level.capitalize()}: {plain(one.problem)}."
+        print()
+        print_item(heading, [] if one.level == "accepted" else [one.remedy])
+    if any(one.level == "failure" for one in result.findings):
+        names = [one.name for one in result.findings if one.level != "warning"]
+        _print_unwrapped(how_to_accept(*names).replace(": ", ":\n", 1))
+
+
+def _print_section(heading: str, lines: list[str]) -> None:
+    if lines:
+        print()
+        print_item(heading, [plain(line) for line in lines])
 
 
 def _print_unwrapped(text: str) -> None:
