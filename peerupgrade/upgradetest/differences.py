@@ -16,7 +16,7 @@ from peerupgrade.upgradetest.releases import files_in
 
 _NOT_DEPLOYED = re.compile(r"(^|/)(\.\w+|docs?|examples?|tests?|__tests__|spec)/")
 _MIGRATION = re.compile(
-    r"(.*/)?((\w+[_-])?migrations?|migrate|alembic|drizzle|db/changelog|versions(?=/[\da-f]{4}))/"
+    r"(.*/)?((\w+[_-])?migrations?|migrate|drizzle|db/changelog)/"
     r"(.*/)?(?!__init__\.|env\.)[^/]*\.(sql|py|[cm]?[jt]s|rb|go|php|exs|java|kt|cs|rs|xml|ya?ml)",
     re.IGNORECASE,
 )
@@ -40,11 +40,19 @@ def changed_files(old: Path, new: Path) -> list[str]:
 
 def changed_migrations(old: Path, new: Path) -> tuple[list[str], list[str]]:
     """Return the migrations that the new release has added, and those that it has edited."""
-    changed = list(filter(_MIGRATION.fullmatch, changed_files(old, new)))
+    changed = [
+        name
+        for name in changed_files(old, new)
+        if _MIGRATION.fullmatch(name) or _is_of_alembic(new / name)
+    ]
     # A migration that has merely moved keeps its name.
     gone = {name.name for name in files_in(old) if not (new / name).exists()}
     added = [one for one in changed if not (old / one).exists() and Path(one).name not in gone]
     return added, [name for name in changed if name not in added]
+
+
+def _is_of_alembic(file: Path) -> bool:
+    return file.match("versions/[!_]*.py") and (file.parents[1] / "env.py").exists()
 
 
 def changes_dependencies(old: Path, new: Path) -> bool:

@@ -20,8 +20,8 @@ from peerupgrade.upgradetest.database.locations import (
 from peerupgrade.upgradetest.database.schema import Schema, UnreadableError, is_history
 from peerupgrade.upgradetest.differences import changed_migrations
 from peerupgrade.upgradetest.plan import how_to_accept
-from peerupgrade.upgradetest.proxy import Exchange
 from peerupgrade.upgradetest.result import Finding, NotTestedError, StageError, UpgradeTestResult
+from peerupgrade.upgradetest.rounds import Rounds
 from peerupgrade.upgradetest.site import NEW, OLD, Site
 from peerupgrade.wording.sentences import counted
 
@@ -118,13 +118,14 @@ class Inspection:
         return has_failure
 
     @asynccontextmanager
-    async def around(self, served: Sequence[Exchange], *, is_start: bool) -> AsyncIterator[None]:
+    async def around(self, rounds: Rounds, *, is_start: bool) -> AsyncIterator[None]:
         """Compare the data around `prepare`, or around a server's start, which may migrate too."""
         site, tested = self._site, self._result.tested
-        answers = Answers(site.proxy.session, served)
+        answers = Answers(site.proxy.session, rounds.latest)
         with site.waiting_for_application():
             await answers.remember()
         await site.let_workers_finish()
+        await rounds.hear_out(is_usual=True)  # a repeated request may ask for a deleted item
         before = await self._read()
         yield
         after = await self.compare_definitions()

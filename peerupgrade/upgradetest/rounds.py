@@ -80,12 +80,15 @@ class Rounds:
                 "Let the check use paths that exist, and log in if they need that.",
             )
 
-    async def hear_out(self, *, is_first_stage: bool = False) -> None:
-        """End a stage, whose last request may still cause a traceback or a crash."""
+    async def hear_out(self, *, is_usual: bool) -> None:
+        """Wait for a traceback or a crash that the last request may still cause.
+
+        With `is_usual`, the upgrade cannot be the cause, so these errors are allowed from now on.
+        """
         if self._site.running:
             await asyncio.sleep(_LAST_WORDS_S)
         self._site.require_alive()
-        for process in self._site.running if is_first_stage else ():
+        for process in self._site.running if is_usual else ():
             self._usual_of(process).update(process.tracebacks())
         self._require_no_traceback("after the check")
 

@@ -59,6 +59,7 @@ class Site:
         self.top, self.data, self.commands_s, self.stage = top, top / "data", 0.0, 1
         self._progress, self._started = progress, list[Process]()
         self._packages: dict[str, Packages] = {}
+        self._repeats = repeats
         self.logs = top / "logs"
         self.logs.mkdir()
         self.data.mkdir()
@@ -126,8 +127,10 @@ class Site:
     def _paths(self, release: str) -> Mapping[str, str]:
         if release:
             return self._packages[release].variables
+        if self._repeats:
+            return self._repeats._paths(release)  # noqa: SLF001
         own = self._packages.get("", self._packages[NEW])
-        installed = environment.binaries(Path(self._values[NEW]))
+        installed = environment.binaries(self.directories[NEW])
         # For the check, the caller's own tools come first.
         return own.of_caller | {"PATH": os.pathsep.join((own.of_caller["PATH"], installed))}
 

@@ -101,9 +101,7 @@ class Stages:
         stage.requests = self._rounds.requests - tested.requests
         if not error and (stage.requests or not self._site.plan.check):
             stage.result = "passed"
-            error = await failure_of(
-                lambda: self._rounds.hear_out(is_first_stage=stage.number == 1)
-            )
+            error = await failure_of(lambda: self._rounds.hear_out(is_usual=stage.number == 1))
         if error:
             stage.result = "failed"
         stage.took_s = round(time.monotonic() - began_s, 1)
@@ -168,7 +166,7 @@ class Stages:
         )
 
     async def _prepared(self) -> None:
-        async with self.inspection.around(self._rounds.latest, is_start=False):
+        async with self.inspection.around(self._rounds, is_start=False):
             error = await failure_of(lambda: self._site.prepare(NEW))
             # A command that cannot run twice for one release explains no later failure.
             if error and not (self._repeats and self._repeats.is_prepared):
@@ -179,7 +177,7 @@ class Stages:
         self.inspection.require_no_finding()
 
     async def _both(self) -> None:
-        async with self.inspection.around(self._rounds.latest, is_start=True):
+        async with self.inspection.around(self._rounds, is_start=True):
             await self._site.start_server(NEW)
         self.inspection.require_no_finding()
         requests = max(2, len(self._rounds.latest))

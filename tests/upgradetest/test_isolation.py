@@ -107,8 +107,13 @@ def test_which_changes_of_a_manifest_matter(tmp_path, name, text, matters):
 
 
 def test_migrations_are_told_from_other_files(tmp_path):
-    added = ["db/migrate/2_fax.rb", "prisma/migrations/2/migration.sql"]
-    others = ["app/migrations/__init__.py", "docs/migration/a.py", "migrations/README.md"]
+    added = ["db/migrate/2_fax.rb", "db/versions/fax.py", "prisma/migrations/2/migration.sql"]
+    others = [
+        "db/env.py",
+        "app/migrations/__init__.py",
+        "docs/migration/a.py",
+        "migrations/README.md",
+    ]
     write(tmp_path / "old", {"before/migrations/1.py": ""})
     write(tmp_path / "new", dict.fromkeys([*added, *others, "moved/migrations/1.py"], ""))
     assert changed_migrations(tmp_path / "old", tmp_path / "new")[0] == added

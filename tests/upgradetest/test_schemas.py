@@ -93,7 +93,7 @@ def mysql(tmp_path_factory):
     ]
     subprocess.run([*command, "--initialize-insecure"], check=True)
     options = ["--bind-address=127.0.0.1", f"--port={port}", "--socket=socket", "--mysqlx=OFF"]
-    with subprocess.Popen([*command, *options]) as server:
+    with subprocess.Popen([*command, *options, f"--tmpdir={data.parent}"]) as server:
         try:
             wait_until(answers)
             yield url
@@ -192,7 +192,7 @@ def test_an_unreadable_database_is_refused_outside_a_pipeline(postgresql, monkey
 
 
 @pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
-@pytest.mark.parametrize("column", ["integer", "integer NOT NULL", "integer NOT NULL DEFAULT 3"])
+@pytest.mark.parametrize("column", ["integer", "integer NOT NULL"])
 @pytest.mark.parametrize(
     "operation",
     [

@@ -66,6 +66,11 @@ def is_history(table: str) -> bool:
     return bool(_HISTORY.search(table))
 
 
+def shows_migrations(table: str) -> bool:
+    """Return True if only a migration changes the table's rows. Nodes write to some of ours."""
+    return is_history(table) and table not in ("peerupgrade_fence", "peerupgrade_progress")
+
+
 def mentions(sql: str, name: str) -> bool:
     """Return True if the SQL has the name as a whole word."""
     return bool(re.search(rf"(?<!\w){re.escape(name)}(?!\w)", sql, re.IGNORECASE))

@@ -17,9 +17,9 @@ from peerupgrade.upgradetest.database.schema import (
     Schema,
     Table,
     UnreadableError,
-    is_history,
     listed_values,
     mentions,
+    shows_migrations,
 )
 from peerupgrade.wording.secrecy import masked
 
@@ -96,7 +96,7 @@ def _schema(connection: sa.Connection) -> Schema:
             if name in tables:
                 source = sa.table(name, schema=space)
                 table.rows = connection.scalar(sa.select(sa.func.count()).select_from(source))
-                if is_history(name):
+                if shows_migrations(name):
                     query = sa.select(sa.text("*")).select_from(source).limit(HISTORY_ROWS_MAX)
                     schema.history[full_name] = set(map(str, connection.execute(query)))
     return schema

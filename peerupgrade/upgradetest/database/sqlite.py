@@ -14,9 +14,9 @@ from peerupgrade.upgradetest.database.schema import (
     Schema,
     Table,
     UnreadableError,
-    is_history,
     listed_values,
     mentions,
+    shows_migrations,
 )
 
 # A virtual table may need an extension. Its data is in ordinary tables, which are read.
@@ -53,7 +53,7 @@ def read_sqlite(file: Path) -> Schema:
                     # An index may need a collation that only the application has.
                     source = 'FROM "{}" NOT INDEXED'.format(name.replace('"', '""'))
                     (table.rows,) = database.execute(f"SELECT count(1) {source}").fetchone()
-                    if is_history(name):
+                    if shows_migrations(name):
                         rows = database.execute(f"SELECT * {source} LIMIT {HISTORY_ROWS_MAX}")
                         schema.history[name] = set(map(str, rows))
     except sqlite3.Error as error:
