@@ -87,6 +87,8 @@ class Stages:
         if not plan.check:
             result.not_tested.append("Requests, jobs and a rollback. They need --run and --check.")
         result.not_tested += self.inspection.gaps()
+        if rest := sorted({*plan.accept} - {finding.name for finding in result.findings}):
+            result.not_tested.append(f"Whatever else the settings accept: {', '.join(rest)}.")
         error = await failure_of(self.inspection.require_migrated)
         if error:
             result.stages[1].result = "left out"
@@ -156,8 +158,10 @@ class Stages:
         first = self._rounds
         if self._repeats or site.problem() or not first.requests:
             raise error
+        # A check that passes at its second attempt is unreliable, and lacks no feature.
+        fails_again = await failure_of(first_round)
         site.check_directory = site.directories[OLD]
-        if await failure_of(first_round):
+        if not fails_again or await failure_of(first_round):
             self._rounds = first
             raise error
         self.result.not_tested.append(

@@ -81,6 +81,12 @@ def case(name, verdict, evidence, new=(), old=(), settings=(), *, ci=False):
 
 
 CASES = [
+    case(
+        "check that fails once",
+        "release_fails",
+        "the check exited",
+        settings={"check": "python3 check.py {url} && ! mkdir {data}/once"},
+    ),
     case("added column", "passed", '"answers": 1', ADD),
     case("column that the check ignores", "upgrade_fails", "dropped item.fax", DROP),
     case(
