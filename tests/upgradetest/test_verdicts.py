@@ -152,7 +152,7 @@ CASES = [
         {"requirements.txt": "a==2"},
         {"requirements.txt": "a==1"},
     ),
-    case("private uploads", "not_tested", "is the old one", old=app(UPLOADS), ci=True),
+    case("private uploads", "not_tested", "is the old one", old=app(UPLOADS)),
     case("failed job", "upgrade_fails", "traceback of KeyError", app(NEW_JOB), app(FAILING_JOB)),
     case("usual traceback", "passed", "", old=app(f"{NEW_JOB}\n    {FAILING_JOB}")),
     case(
