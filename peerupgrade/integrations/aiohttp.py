@@ -147,18 +147,24 @@ async def _guarded(
 
 async def _counted(answers: Answers, request: web.Request, handler: Handler) -> web.StreamResponse:
     """Handle a request, and count its answer for the bake time."""
+    status = SERVER_ERROR
+    answers.begin()
     try:
         response: Any = await handler(request)
+        if isinstance(response, web.StreamResponse):
+            status = response.status
+        elif response is not None:  # an outer middleware may turn it into a response
+            status = HTTPStatus.OK
+        return cast("web.StreamResponse", response)
     except web.HTTPException as error:
-        answers.count(error.status)
+        status = error.status
         raise
-    except Exception:
-        if request.transport is not None:  # otherwise the client has gone, as from a stream
-            answers.count(SERVER_ERROR)
+    except (ConnectionError, asyncio.CancelledError):
+        if request.writer.output_size:  # the client has left a stream
+            status = HTTPStatus.OK
         raise
-    # An outer middleware may turn another value into a response.
-    answers.count(response.status if isinstance(response, web.StreamResponse) else HTTPStatus.OK)
-    return cast("web.StreamResponse", response)
+    finally:
+        answers.count(status)
 
 
 def _prefix(request: web.Request, app: web.Application) -> str:

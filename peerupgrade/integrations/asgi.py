@@ -81,21 +81,26 @@ class NodeMiddleware:
 
     async def _counted(self, scope: Message, receive: Receive, send: Send) -> None:
         """Handle a request, and count its answer for the bake time."""
-        answers, has_answered = self._internals.answers, False
+        answers, status, has_answered = self._internals.answers, SERVER_ERROR, False
 
         async def send_counted(message: Message) -> None:
-            nonlocal has_answered
+            nonlocal status, has_answered
             if message["type"] == "http.response.start":
+                status = message["status"]
+            elif not has_answered:  # a stream sends its status before it has done any work
                 has_answered = True
-                answers.count(message["status"])
+                answers.count(status)
             await send(message)
 
+        answers.begin()
         try:
             await self._app(scope, receive, send_counted)
-        except Exception:
-            if not has_answered:
-                answers.count(SERVER_ERROR)
+        except BaseException:  # a time limit in an outer middleware cancels the request
+            status = SERVER_ERROR
             raise
+        finally:
+            if not has_answered:
+                answers.count(status)
 
     def _is_unguarded(self, scope: Message) -> bool:
         return scope["path"] in self._unguarded or _route(scope) in self._unguarded

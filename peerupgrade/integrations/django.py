@@ -10,15 +10,17 @@ import asyncio
 from collections.abc import Awaitable, Callable, Container
 from contextlib import AsyncExitStack, ExitStack
 from functools import wraps
-from typing import Any
+from typing import Any, Self
 
 from asgiref.sync import iscoroutinefunction
 from django.http import HttpRequest, HttpResponse
 
+from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.errors import SuspendedError
 from peerupgrade.integrations.django_post_deploy import PostDeploy
 from peerupgrade.integrations.django_schema import in_database_thread
 from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.program.answers import SERVER_ERROR
 from peerupgrade.runtime.program.standing import NOT_STARTED
 
 
@@ -50,7 +52,8 @@ def _guarded_sync(node: Node, unguarded: Container[str], get_response: Any) -> A
                     stack.enter_context(node.guard_sync(f"{request.method} {request.path}"))
                 except SuspendedError as error:
                     return _unavailable(node, error)
-                return _counted(node, get_response(request))
+                with _Counted(node) as counted:
+                    return counted.answer(get_response(request))
             return get_response(request)
 
     return respond
@@ -64,16 +67,32 @@ def _guarded_async(node: Node, unguarded: Container[str], get_response: Any) -> 
                     await stack.enter_async_context(node.guard(f"{request.method} {request.path}"))
                 except SuspendedError as error:
                     return _unavailable(node, error)
-                return _counted(node, await get_response(request))
+                with _Counted(node) as counted:
+                    return counted.answer(await get_response(request))
             return await get_response(request)
 
     return respond
 
 
-def _counted(node: Node, response: Any) -> Any:
-    """Count an answer for the bake time. Django has already turned exceptions into answers."""
-    internals_of(node).answers.count(response.status_code)
-    return response
+class _Counted:
+    """Counts one request for the bake time. It has failed unless `answer` is called."""
+
+    def __init__(self, node: Node) -> None:
+        self._answers, self._status = internals_of(node).answers, SERVER_ERROR
+
+    def __enter__(self) -> Self:
+        self._answers.begin()
+        return self
+
+    def answer(self, response: Any) -> Any:
+        """Note the status of a response, and return the response."""
+        self._status = response.status_code
+        return response
+
+    def __exit__(self, _kind: object, error: object, _trace: object) -> None:
+        self._answers.count(self._status)
+        if isinstance(error, SystemExit) and is_failure(error):  # gunicorn's WORKER TIMEOUT
+            self._answers.expect_no_more()
 
 
 def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:

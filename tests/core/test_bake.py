@@ -164,3 +164,11 @@ def test_a_rollout_has_one_bake_time_whoever_asks_for_it(of_members, of_rollout)
     request = end_bake(state, EndBake("ann"))
     kinds, state = decide(BEGAN_MS, state.members["a"], bake=request.bake, rollout=request.rollout)
     assert (kinds, is_baking(state, BEGAN_MS)) == ([DecisionKind.FLOOR], False)
+
+
+def test_why_names_the_crashes_while_no_container_runs():
+    upgrading = decide(BEGAN_MS, new())[1].record
+    state = snapshot(upgrading, crashes=(Crash("x", V("2.0"), 1, 2, 3),))
+    (blocker,) = all_blockers(state, BEGAN_MS)
+    assert "2.0 has crashed" in blocker.evidence
+    assert "roll back to 1.0" in blocker.remedy

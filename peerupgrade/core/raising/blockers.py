@@ -275,7 +275,8 @@ def _raise_blockers(
         yield cluster.anonymous_store(record, witnesses_heard_at_ms(snapshot) - now_ms)
     target = raise_target(snapshot, record)
     if MembershipState.SERVING not in map(attrgetter("membership"), snapshot.members.values()):
-        yield cluster.no_serving_member(record)
+        is_newer = any(crash.installed > record.acting for crash in snapshot.crashes)
+        yield cluster.no_serving_member(record, snapshot.crashes if is_newer else ())
     for member in candidates:
         yield from _member_blockers(member, record, target)
     yield from _program_blockers(candidates)  # mutant: R33

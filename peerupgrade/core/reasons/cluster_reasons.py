@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from peerupgrade.core.model.holds import Freeze
+from peerupgrade.core.model.member import Crash
 from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
@@ -99,8 +102,13 @@ def anonymous_store(record: ClusterRecord, left_ms: int) -> Blocker:
 
 
 @reason("Start a node with the acting version.")
-def no_serving_member(record: ClusterRecord) -> Blocker:
+def no_serving_member(record: ClusterRecord, crashes: Sequence[Crash] = ()) -> Blocker:
     """No member can serve."""
+    if crashes:  # of a release that is not active
+        last = crashes[-1]
+        evidence = f"no member serves, and {last.installed} has crashed, most recently on {last.id}"
+        action = f"roll back to {record.acting}, which can still return; or deploy a fix"
+        return Blocker(no_serving_member.code, "", 0, evidence, action)
     return Blocker(
         no_serving_member.code,
         "",

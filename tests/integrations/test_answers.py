@@ -1,27 +1,37 @@
 """Requests that mostly fail hold back the bake time, and nothing else (R69)."""
 
+import asyncio
 from contextlib import suppress
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
+from peerupgrade import Node, Settings
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.integrations.asgi import NodeMiddleware
+from peerupgrade.integrations.django import node_middleware
+from peerupgrade.runtime.node import internals_of
 
 
 async def application(scope, _receive, send):
     if scope["path"] == "/raises":
         raise KeyError("price")
+    if scope["path"] == "/hangs":
+        await asyncio.Event().wait()
     await send({"type": "http.response.start", "status": int(scope["path"][1:])})
+    if scope["path"] == "/206":
+        raise KeyError("the first part of a stream")
 
 
-async def ask(node, path):
+async def ask(node, path, timeout_s=0.1):
     async def send(message):
         assert f"/{message['status']}" == path
 
-    with suppress(KeyError):
+    with suppress(KeyError, TimeoutError):
         scope = {"type": "http", "method": "GET", "path": path}
-        await NodeMiddleware(application, node, unguarded={"/204"})(scope, None, send)
+        async with asyncio.timeout(timeout_s):
+            await NodeMiddleware(application, node, unguarded={"/204"})(scope, None, send)
 
 
 async def deployed(cluster, bake_s=200):
@@ -33,7 +43,14 @@ async def deployed(cluster, bake_s=200):
 
 @pytest.mark.parametrize(
     ("path", "share", "passes"),
-    [("/500", 0.05, True), ("/404", 1, True), ("/503", 0.8, False), ("/raises", 1, False)],
+    [
+        ("/500", 0.05, True),
+        ("/404", 1, True),
+        ("/503", 0.8, False),
+        ("/raises", 1, False),
+        ("/206", 1, False),
+        ("/hangs", 1, False),
+    ],
 )
 async def test_only_a_majority_of_server_errors_counts(cluster, path, share, passes):
     node, rng = await deployed(cluster), Random(1)
@@ -60,3 +77,25 @@ async def test_errors_are_not_forgotten_when_the_clients_give_up(cluster, remedy
         await cluster.advance(seconds=195)
         assert not node.is_active("2.0")
     await node.wait_settled("2.0", timeout_s=15)
+
+
+async def test_requests_that_never_end_have_failed_until_others_are_answered(cluster):
+    node = await deployed(cluster, bake_s=400)
+    for _ in range(500):  # as if each had killed a forked worker
+        internals_of(node).answers.begin()
+    await cluster.advance(minutes=10)
+    assert not node.is_active("2.0")
+    await ask(node, "/200")
+    await node.wait_settled("2.0", timeout_s=700)
+
+
+@pytest.mark.parametrize(("error", "times"), [(ImportError("urls"), 5), (SystemExit(1), 1)])
+def test_an_error_that_django_cannot_turn_into_an_answer_counts(error, times):
+    def view(_request):
+        raise error
+
+    node = Node(Settings(standalone=True, changes=[]))
+    for _ in range(times):
+        with pytest.raises(type(error)):
+            node_middleware(node)(view)(SimpleNamespace(method="GET", path="/", path_info="/"))
+    assert internals_of(node).answers.failures(0) == (times, times)
