@@ -10,15 +10,23 @@ from uuid import uuid4
 import django
 import pytest
 import pytest_asyncio
+from django.core.checks import run_checks
 from django.core.management import call_command
 from django.db import connection, connections
+from django.db.models import ManyToOneRel
 from django.test import RequestFactory, override_settings
 
 from peerupgrade import ConfigError, Node, RefusedError, Settings, SuspendedError
 from peerupgrade.core.messages.requests import SetHold, SkipMigration
-from peerupgrade.integrations import django_post_deploy, django_schema
-from peerupgrade.integrations.django import migrate_after_deploy, node_middleware, with_database
-from peerupgrade.integrations.django_schema import in_database_thread
+from peerupgrade.integrations.django import (
+    migrate_after_deploy,
+    node_middleware,
+    pending,
+    post_deploy,
+    with_database,
+)
+from peerupgrade.integrations.django.apps import APP, is_installed
+from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.runtime.life import catching_up
 from peerupgrade.runtime.node import internals_of
 from peerupgrade.testing import Cluster, stand_alone
@@ -37,6 +45,8 @@ class Migration(Migration):
     {attributes}
 """
 POST = "stage = Stage.POST_DEPLOY"
+with_the_app = pytest.mark.parametrize("project", [APP], indirect=True)
+with_both_set_ups = pytest.mark.parametrize("project", [APP, "syzygy"], indirect=True)
 
 
 def execute(statement):
@@ -49,8 +59,8 @@ async def sql(statement):
     return await in_database_thread(execute, statement)
 
 
-async def migrate():
-    await in_database_thread(lambda: call_command("migrate", verbosity=0, skip_checks=True))
+async def migrate(*words):
+    await in_database_thread(lambda: call_command("migrate", *words, verbosity=0, skip_checks=True))
 
 
 class Project:
@@ -68,7 +78,9 @@ class Project:
     def drop(self, field, release=""):
         self.add(f"drop_{field}", f"RemoveField('player', {field!r})", f"release = {release!r}")
 
-    async def start(self, name, *changes, release=migrate_after_deploy, **settings):
+    async def start(self, name, *changes, release=migrate_after_deploy, migrates=True, **settings):
+        if migrates and is_installed():
+            await migrate("--pre-deploy")
         settings = {"ephemeral": True, "bake_s": 0, "changes": changes} | settings
         return await self.cluster.start(name, release=release, **settings)
 
@@ -76,7 +88,7 @@ class Project:
         """Start a member that announces the present migrations, and never reads later ones."""
 
         def release(node):
-            database = django_post_deploy.PostDeploy(node, "default")
+            database = post_deploy.PostDeploy(node, "default")
             database.catch_up = lambda _: asyncio.sleep(0)
             internals_of(node).before_start.append(database.register)
 
@@ -86,7 +98,10 @@ class Project:
         await self.cluster.stop(name, leave=True)
 
     async def applied(self):
-        return [name for (name,) in await sql("SELECT name FROM django_migrations ORDER BY id")][2:]
+        """Return the added migrations of which nothing waits."""
+        rows = (await sql("SELECT app, name FROM django_migrations ORDER BY id"))[2:]
+        names = [name for app, name in rows if app == "club"]
+        return [name for name in names if f"peerupgrade:club.{name}" not in dict(rows)]
 
     async def applies(self, *names):
         async def has_them():
@@ -108,9 +123,10 @@ class Project:
 
 
 @pytest_asyncio.fixture
-async def project(tmp_path, monkeypatch):
+async def project(tmp_path, monkeypatch, request):
+    apps = ["club", getattr(request, "param", "syzygy")]
     monkeypatch.setattr(catching_up, "_PAUSE_S", 0.02)
-    monkeypatch.setattr(django_post_deploy, "_PAUSE_S", 0.02)
+    monkeypatch.setattr(post_deploy, "_PAUSE_S", 0.02)
     made = Project(tmp_path / f"m{uuid4().hex}")
     made.directory.mkdir()
     (made.directory / "__init__.py").touch()
@@ -118,7 +134,7 @@ async def project(tmp_path, monkeypatch):
     fields = (f"AddField('player', {name!r}, models.TextField(null=True))" for name in "ab")
     made.add("second", ", ".join(fields))
     monkeypatch.syspath_prepend(tmp_path)
-    with override_settings(MIGRATION_MODULES={"club": made.directory.name}):
+    with override_settings(INSTALLED_APPS=apps, MIGRATION_MODULES={"club": made.directory.name}):
         await migrate()
         yield made
         await made.cluster.stop_all()
@@ -128,6 +144,7 @@ async def project(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("observer", [False, True])
+@with_both_set_ups
 async def test_a_migration_without_a_name_waits_for_the_last_old_process(project, observer):
     await project.start_old(observer=observer)
     project.drop("a")
@@ -137,6 +154,7 @@ async def test_a_migration_without_a_name_waits_for_the_last_old_process(project
     await project.applies("drop_a")
 
 
+@with_both_set_ups
 async def test_a_raise_runs_what_it_has_proved_and_nothing_later(project):
     await project.start_old()
     project.drop("a")
@@ -152,6 +170,7 @@ async def test_a_raise_runs_what_it_has_proved_and_nothing_later(project):
     await project.applies("drop_a", "drop_b", "later")
 
 
+@with_both_set_ups
 async def test_a_hook_waits_for_a_member_of_its_version_that_lacks_the_migration(project):
     await project.start("oldest", release=None)
     await project.start_old("one")
@@ -163,6 +182,7 @@ async def test_a_hook_waits_for_a_member_of_its_version_that_lacks_the_migration
     await project.applies("drop_a")
 
 
+@with_both_set_ups
 async def test_on_an_empty_store_it_waits_for_the_bake_time_and_for_a_hold(project):
     project.drop("a", "one")
     node = await project.start("slow", "one", bake_s=900)
@@ -186,6 +206,7 @@ async def test_a_wrong_name_never_counts_as_none(project, release):
     ("operation", "named"),
     [("RemoveField('player', 'fax')", "club.Player.fax"), ("DeleteModel('Player')", "club.Player")],
 )
+@with_both_set_ups
 async def test_what_is_mapped_stays(project, operation, named):
     project.add("early", operation)
     await project.start("new")
@@ -199,6 +220,48 @@ async def test_a_forgotten_pre_deploy_migration_is_named_and_not_run(project):
     await project.waits("it needs club.forgotten")
 
 
+@with_the_app
+async def test_a_release_is_refused_without_the_migrations_that_its_models_need(project):
+    await migrate("club", "zero")
+    with pytest.raises(RefusedError, match=r"club\.first yet, and lacks the table of club\.Player"):
+        await project.start("new", migrates=False)
+
+
+@with_both_set_ups
+async def test_any_other_forgotten_migration_is_reported(project):
+    project.add("forgotten", "RunSQL('SELECT 1')")
+    await project.start("new", migrates=False)
+    await project.waits("club.forgotten waits, because `manage.py migrate --pre-deploy` has not")
+
+
+@with_the_app
+async def test_what_can_run_is_not_stuck_behind_what_cannot(project):
+    await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
+    project.add("fails", "AlterField('player', 'b', models.TextField())")
+    project.drop("fax")
+    project.drop("a")
+    await project.start("new")
+    await project.waits("club.fails has failed", applied=["drop_a"])
+
+
+@with_both_set_ups
+async def test_a_column_outlasts_the_failing_code_that_reads_it(project):
+    project.add("copy", "RunSQL('SELECT a, absent FROM club_player')", POST)
+    project.drop("a")
+    await project.start("new")
+    await project.waits("club.copy has failed")
+
+
+@with_both_set_ups
+async def test_a_reverse_relation_is_no_mapped_column(project, monkeypatch):
+    meta = django.apps.apps.get_model("club.Player")._meta
+    monkeypatch.setitem(meta.fields_map, "a", ManyToOneRel(None, meta.model, "id", "a"))
+    project.drop("a")
+    await project.start("new")
+    await project.applies("drop_a")
+
+
+@with_both_set_ups
 async def test_a_skipped_hook_stays_skipped(project):
     await project.start_old()
     project.add("broken", "RunSQL('SELECT absent')", f"{POST}; release = 'one'")
@@ -212,6 +275,7 @@ async def test_a_skipped_hook_stays_skipped(project):
 
 
 @pytest.mark.parametrize("atomic", [True, False])
+@with_both_set_ups
 async def test_several_members_apply_a_migration_once(project, atomic):
     await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
     how = "" if atomic or connection.vendor == "sqlite" else "CONCURRENTLY"
@@ -221,7 +285,8 @@ async def test_several_members_apply_a_migration_once(project, atomic):
         f"RunSQL('CREATE INDEX {how} IF NOT EXISTS by_points ON club_player (points)')"
     )
     project.add("count", operations, f"{POST}; atomic = {atomic}")
-    calls = [in_database_thread(django_schema.apply, "default", ("club", "count")) for _ in "abc"]
+    await migrate("--pre-deploy")
+    calls = [in_database_thread(pending.apply, "default", ("club", "count")) for _ in "abc"]
     assert any(await asyncio.wait_for(asyncio.gather(*calls), WAIT_S))
     assert await sql("SELECT points FROM club_player") == [(1,)]
 
@@ -231,6 +296,10 @@ async def test_several_members_apply_a_migration_once(project, atomic):
     [
         ("RemoveField('player', 'fax')", "the column of club.Player.fax"),
         ("DeleteModel('Player')", "the table of club.Player"),
+        (
+            "AddField('player', 'c', models.IntegerField(default=1))",
+            "a default for .* club_player.c",
+        ),
     ],
 )
 async def test_a_release_is_refused_once_the_database_has_left_it_behind(
@@ -263,7 +332,7 @@ async def test_no_pool_is_opened_that_forked_workers_would_share(project, monkey
 
 
 async def test_a_standalone_node_never_touches_the_database(monkeypatch):
-    monkeypatch.delattr(django_post_deploy, "schema")
+    monkeypatch.delattr(post_deploy, "in_database_thread")
     node = Node(Settings(ephemeral=True, changes=[]))
     migrate_after_deploy(node)
     stand_alone(node)
@@ -276,6 +345,8 @@ async def test_mistakes_in_the_set_up_are_named(project):
         await project.start("a", release=lambda node: migrate_after_deploy(node, "main"))
     with override_settings(INSTALLED_APPS=["club"]), pytest.raises(ConfigError, match="syzygy"):
         await project.start("a")
+    with override_settings(INSTALLED_APPS=["club", "syzygy", APP]):
+        assert "peerupgrade.E001" in [one.id for one in run_checks()]
 
 
 async def test_a_health_check_can_query_and_does_not_pile_up():

@@ -41,15 +41,40 @@ def test_the_example_follows_the_guide_and_passes_its_tests(tmp_path, sqlite):
     assert "Ran 2 tests" in python(home, "manage.py", "test", PEERUPGRADE_STANDALONE="true")
 
 
-@pytest.mark.parametrize(
-    "database", ["postgresql", pytest.param("sqlite", marks=pytest.mark.trial)]
-)
-def test_the_cases(database, tmp_path, request):
-    request.getfixturevalue(database)
+def test_the_guide_makes_any_command_a_member(tmp_path, sqlite):
     home = shutil.copytree(EXAMPLE, tmp_path / "club")
-    cases = Path(__file__).with_name("django_cases.py")
+    (home / "member.py").write_text(programs()["member"])
+    command = ("shell", "-c", "from cluster import node; assert node.is_running")
+    python(home, "member.py", *command, PEERUPGRADE_STANDALONE="true")
+
+
+def run_in_example(tmp_path, module, **variables):
+    home = shutil.copytree(EXAMPLE, tmp_path / "club")
+    tests = Path(__file__).with_name(f"django_{module}.py")
     options = ("--tb=short", "-pno:cacheprovider", f"--basetemp={tmp_path / 'cases'}")
-    python(home, "-m", "pytest", cases, *options, DJANGO_SETTINGS_MODULE="settings")
+    python(home, "-m", "pytest", tests, *options, DJANGO_SETTINGS_MODULE="settings", **variables)
+
+
+@pytest.mark.parametrize(
+    ("module", "database"),
+    [
+        ("cases", "postgresql"),
+        pytest.param("cases", "sqlite", marks=pytest.mark.trial),
+        ("operations", "sqlite"),
+        pytest.param("operations", "postgresql", marks=pytest.mark.trial),
+        ("histories", "postgresql"),
+    ],
+)
+def test_the_cases(module, database, tmp_path, request):
+    request.getfixturevalue(database)
+    run_in_example(tmp_path, module)
+
+
+@pytest.mark.trial
+@pytest.mark.parametrize("database", ["postgresql", "sqlite"])
+def test_many_generated_histories(database, tmp_path, request):
+    request.getfixturevalue(database)
+    run_in_example(tmp_path, "histories", SEEDS="0-40")
 
 
 # --- three changes under load ---------------------------------------------------------------------
@@ -108,7 +133,7 @@ async def three_changes(platform, before, adoption, no_pager, ranks):
 
     await platform.deploy(ranks)
     assert columns()["rank"] == "1"  # for the rows that the previous release inserts
-    await until_in_thread(lambda: columns()["rank"] is None, BAKE_S + WAIT_S)
+    await platform.deploy(no_pager)
     await platform.serves_more()
 
 
@@ -132,6 +157,6 @@ async def test_three_changes_in_a_row_under_load(tmp_path, postgresql, monkeypat
         connection.execute("CREATE DATABASE laptop")
     laptop = {"PGDATABASE": "laptop", "PEERUPGRADE_STANDALONE": "true"}
     python(ranks, "manage.py", "migrate", **laptop)
-    assert columns("laptop") == columns()
+    assert columns("laptop") == columns() | {"rank": None}
     for branch in (ranks, adoption):
         python(branch, "wsgi.py", **laptop)

@@ -3,7 +3,7 @@ import os
 SECRET_KEY = "change me"
 ALLOWED_HOSTS = ["127.0.0.1"]
 ROOT_URLCONF = "club.views"
-INSTALLED_APPS = ["club", "syzygy"]
+INSTALLED_APPS = ["club", "peerupgrade.integrations.django"]
 MIDDLEWARE = ["cluster.middleware"]
 USE_TZ = True
 DEFAULT_AUTO_FIELD = "django.db.models.AutoField"

@@ -26,9 +26,15 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import Clearance, Wait
-from peerupgrade.errors import DataError, RefusedError, VersionError
-from peerupgrade.integrations import django_schema as schema
-from peerupgrade.integrations.django_schema import Migration, in_database_thread
+from peerupgrade.errors import DataError, VersionError
+from peerupgrade.integrations.django.admission import check_models
+from peerupgrade.integrations.django.connections import in_database_thread
+from peerupgrade.integrations.django.pending import (
+    Migration,
+    apply,
+    post_deploy_migrations,
+    read_pending,
+)
 from peerupgrade.runtime.life.catching_up import read_clearance
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
@@ -52,7 +58,7 @@ class PostDeploy:
         """Add the hooks and the database to the node. Only at its start is Django surely set up."""
         if self.fingerprint or self._node.settings.standalone:
             return
-        migrations = await in_database_thread(schema.post_deploy_migrations, self._alias)
+        migrations = await in_database_thread(post_deploy_migrations, self._alias)
         for release in set(filter(None, map(self._release, migrations))):
             self._node.migration(str(release), name=self.name, last=True)(self._after_raise)
         names = " ".join(map(str, migrations))
@@ -67,34 +73,30 @@ class PostDeploy:
         return None
 
     async def prepare(self, acting: Version | None) -> None:
-        """Refuse a release that the database has left behind, whatever the acting version is.
+        """Refuse a release whose models do not fit the database, whatever the acting version is.
 
         Raises:
-            RefusedError: The database lacks something that this release maps.
+            RefusedError: The database lacks something that this release needs.
         """
         if self._node.settings.standalone:
             return
         try:
             async with asyncio.timeout(_CHECK_S):
-                removed = await in_database_thread(schema.removed_by_later_release, self._alias)
+                await in_database_thread(check_models, self._alias)
         except (DatabaseError, TimeoutError) as error:  # Django starts without its database, too
             _log.warning("The database %r was not checked: %s", self._alias, masked(repr(error)))
-            return
-        if removed:
-            raise RefusedError(
-                f"this release is too old for the database {self._alias!r}, which {removed}",
-                hint="deploy the later release; or first take its migrations back with its own"
-                " `manage.py migrate APP NAME`",
-            )
 
     async def catch_up(self, clearance: Clearance) -> Wait | None:
         """Run the due migrations that no hook will run, once the cluster allows it."""
-        pending = await in_database_thread(schema.pending, self._alias)
+        pending = await in_database_thread(read_pending, self._alias)
         installed = internals_of(self._node).membership.config.installed
         due, waits = [], []
         for migration in pending:
             release = self._release(migration)
-            if migration.release != "" and (release is None or release > installed):
+            if not migration.is_post_deploy:
+                reason = "`manage.py migrate --pre-deploy` has not applied it"
+                waits.append(_named(migration, Wait(reason, needs_operator=True)))
+            elif migration.release != "" and (release is None or release > installed):
                 reason = f"its release {migration.release!r} is no version that this program has"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
             elif (release, self.name) in clearance.skipped:
@@ -105,7 +107,7 @@ class PostDeploy:
             elif release is None or release <= clearance.data:
                 due.append(migration)
         wait = await self._run(due, clearance.halt or clearance.doubt)
-        return max(filter(None, (wait, *waits)), key=lambda one: one.needs_operator, default=None)
+        return _worst([wait, *waits])
 
     async def _after_raise(self, context: StepContext) -> None:
         version = self._node.scheme.parse(context.version)
@@ -117,16 +119,18 @@ class PostDeploy:
         await context.save(None, done=1, total=1)  # see `Clearance.skipped`
 
     async def _run_release(self, version: Version) -> Wait | None:
-        pending = await in_database_thread(schema.pending, self._alias)
+        pending = await in_database_thread(read_pending, self._alias)
         clearance = await read_clearance(internals_of(self._node).started, self)
 
         def is_proved(migration: Migration) -> bool:
+            if not migration.is_post_deploy:
+                return False
             if (release := self._release(migration)) is None:
                 return migration.release == ""
             return release <= version and (release, self.name) not in clearance.skipped
 
         named = [migration for migration in pending if self._release(migration) == version]
-        needed = {key for migration in named for key in (migration.key, *migration.needs)}
+        needed = {key for migration in named for key in (migration.key, *migration.follows)}
         due = [
             migration for migration in pending if migration.key in needed and is_proved(migration)
         ]
@@ -135,29 +139,48 @@ class PostDeploy:
         return await self._run(due, clearance.doubt if clearance.is_divided else None)
 
     async def _run(self, due: Sequence[Migration], hindrance: Wait | None) -> Wait | None:
-        """Apply all the migrations, or return why they wait. Mistakes are reported first."""
+        """Apply each migration that can run, and return why another one waits.
+
+        Raises:
+            DataError: A migration has failed. Those that do not need it were still applied.
+        """
+        cleared: set[tuple[str, str]] = set()
         keys = {migration.key for migration in due}
+        waits, failures = [], []
         for migration in due:
+            wait = migration.obstacle
             if lacking := next((key for key in migration.needs if key not in keys), None):
                 reason = f"it needs {'.'.join(lacking)}, which is neither applied nor due"
-                return _named(migration, Wait(reason, needs_operator=True))
-            if migration.mapped:
-                reason = f"it removes {migration.mapped}, which this release still has"
-                return _named(migration, Wait(reason, needs_operator=True))
-        for migration in due:
-            if hindrance is not None:
-                return _named(migration, hindrance)
-            try:
-                is_applied = await in_database_thread(schema.apply, self._alias, migration.key)
-            except Exception as error:
-                cause = str(error).strip().partition("\n")[0]
-                raise DataError(
-                    f"{migration} has failed with {type(error).__name__}: {cause}"
-                ) from error
-            if not is_applied:
-                return _named(migration, Wait("another process is migrating"))
+                wait = Wait(reason, needs_operator=True)
+            if wait := wait or hindrance:
+                waits.append(_named(migration, wait))
+            elif cleared.issuperset(migration.needs):
+                try:
+                    if await self._apply(migration):
+                        cleared.add(migration.key)
+                    else:
+                        waits.append(_named(migration, Wait("another process is migrating")))
+                except DataError as error:
+                    failures.append(error)
+        if failures:
+            raise failures[0]
+        return _worst(waits)
+
+    async def _apply(self, migration: Migration) -> bool:
+        try:
+            is_applied = await in_database_thread(apply, self._alias, migration.key)
+        except Exception as error:
+            cause = str(error).strip().partition("\n")[0]
+            raise DataError(
+                f"{migration} has failed with {type(error).__name__}: {cause}"
+            ) from error
+        if is_applied:
             _log.info("The post-deploy migration %s is applied.", migration)
-        return None
+        return is_applied
+
+
+def _worst(waits: Sequence[Wait | None]) -> Wait | None:
+    return max(filter(None, waits), key=lambda wait: wait.needs_operator, default=None)
 
 
 def _named(migration: Migration, wait: Wait) -> Wait:

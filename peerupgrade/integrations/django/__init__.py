@@ -2,6 +2,8 @@
 
 middleware = node_middleware(node)  # name it in the setting MIDDLEWARE
 migrate_after_deploy(node)
+
+This package is also the Django app that provides `manage.py migrate --pre-deploy`.
 """
 
 from __future__ import annotations
@@ -17,8 +19,8 @@ from django.http import HttpRequest, HttpResponse
 
 from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.errors import SuspendedError
-from peerupgrade.integrations.django_post_deploy import PostDeploy
-from peerupgrade.integrations.django_schema import in_database_thread
+from peerupgrade.integrations.django.connections import in_database_thread
+from peerupgrade.integrations.django.post_deploy import PostDeploy
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
 from peerupgrade.runtime.program.standing import NOT_STARTED
@@ -103,7 +105,7 @@ def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:
 
 
 def migrate_after_deploy(node: Node, database: str = "default") -> None:
-    """Run the post-deploy migrations of django-syzygy once the last old process is gone.
+    """Run what `migrate --pre-deploy` has postponed, once the last old process is gone.
 
     A migration with the attribute `release` runs after the raise to that version. Any other one
     runs when a process has seen a whole bake time pass in which all members have it. A standalone

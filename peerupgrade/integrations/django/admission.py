@@ -1,0 +1,85 @@
+"""Compares the models of a release that starts with the tables in its database."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.apps import apps
+from django.db import DatabaseError, connections
+
+from peerupgrade.errors import RefusedError
+from peerupgrade.integrations.django.apps import is_installed
+from peerupgrade.integrations.django.catalog import required_columns
+from peerupgrade.integrations.django.defaults import has_db_default
+from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.schema import stored_models
+
+_UNDEFINED = ("42P01", "42703")  # the errors of PostgreSQL for a missing table and column
+
+
+def check_models(database: str) -> None:
+    """Check the models of each app that has other migrations than the database has.
+
+    Raises:
+        RefusedError: A model cannot read or insert its rows.
+    """
+    connection = connections[database]
+    history = History(connection)
+    later = dict(sorted(history.unknown()))
+    lacking = {one.app_label: one for one in reversed(history.unapplied())}
+    for model in stored_models(apps, connection):
+        app = model._meta.app_label
+        if app in lacking:
+            # With django-syzygy alone, a program may start first and migrate afterwards.
+            if is_installed() and (misfit := _misfit(connection, model._meta)):
+                raise RefusedError(
+                    f"the database {database!r} does not have the migration {lacking[app]} yet,"
+                    f" and lacks {misfit}",
+                    hint="run `manage.py migrate --pre-deploy` before this release starts",
+                )
+        elif app in later and (misfit := _misfit(connection, model._meta)):
+            raise RefusedError(
+                f"this release is too old for the database {database!r}, which has the later"
+                f" migration {app}.{later[app]}, and lacks {misfit}",
+                hint="deploy the later release; or first take its migrations back with its own"
+                " `manage.py migrate APP NAME`",
+            )
+
+
+def _misfit(connection: Any, meta: Any) -> str:
+    """Name something that a model needs and the database lacks; or return ""."""
+    if missing := _missing(connection, meta):
+        return missing
+    limit = connection.ops.max_name_length()
+    filled = {one.column[:limit] for one in meta.local_concrete_fields if not has_db_default(one)}
+    if unfilled := required_columns(connection, meta.db_table) - filled:
+        return f"a default for the required column {meta.db_table}.{min(unfilled)}"
+    return ""
+
+
+def _missing(connection: Any, meta: Any) -> str:
+    """Name the table or a column of a model if the database lacks it."""
+    quote = connection.ops.quote_name
+    table = quote(meta.db_table)
+    probes = {f"the table of {meta.label}": "1"} | {
+        f"the column of {field}": f"{table}.{quote(field.column)}"
+        for field in meta.local_concrete_fields
+    }
+    if _can_select(connection, ", ".join(probes.values()), table):
+        return ""
+    return next(
+        (what for what, sql in probes.items() if not _can_select(connection, sql, table)), ""
+    )
+
+
+def _can_select(connection: Any, columns: str, table: str) -> bool:
+    # Django's introspection would miss tables in other schemas, and names that were shortened.
+    try:
+        with connection.cursor() as cursor:
+            cursor.execute(f"SELECT {columns} FROM {table} WHERE 1 = 0")  # noqa: S608 - quoted names
+    except DatabaseError as error:
+        state = getattr(error.__cause__, "sqlstate", "") or getattr(error.__cause__, "pgcode", "")
+        if state in _UNDEFINED or str(error).startswith("no such "):
+            return False
+        raise
+    return True

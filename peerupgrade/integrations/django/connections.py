@@ -1,0 +1,85 @@
+"""The threads, connections and locks with which migrations are read and applied."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from typing import Any, TypeVar
+
+from django.apps import apps
+from django.db import connections, transaction
+
+from peerupgrade.adapters.threads import in_thread
+from peerupgrade.boundary import boundary
+
+_T = TypeVar("_T")
+
+
+def in_database_thread(function: Callable[..., _T], *args: object) -> asyncio.Future[_T]:
+    """Call a function in a new thread, and close the connections that Django has opened there."""
+
+    def call() -> _T:
+        try:
+            if apps.ready:
+                _avoid_pools()
+            with boundary():
+                return function(*args)
+        finally:
+            if apps.ready:
+                connections.close_all()
+
+    return in_thread(call)
+
+
+def _avoid_pools() -> None:
+    """Give this thread connections of its own, instead of those from Django's pool.
+
+    Under `gunicorn --preload`, the pool would open before the fork, and all workers would then
+    read each other's answers from the same sockets.
+    """
+    for alias, given in connections.settings.items():
+        options = dict(given["OPTIONS"])
+        if options.pop("pool", None):
+            connections[alias].settings_dict = given | {"OPTIONS": options}
+
+
+@contextmanager
+def migration_lock(connection: Any) -> Iterator[bool]:
+    """Lock the first row of Django's table of migrations, and yield whether that has succeeded.
+
+    Unlike an advisory lock, this works behind PgBouncer. It takes a second connection, because a
+    migration that is not atomic must run outside of any transaction.
+    """
+    first = "id = (SELECT MIN(id) FROM django_migrations)"
+    if connection.vendor == "sqlite":  # it has only one writer, so the migration's own must do
+        with connection.constraint_checks_disabled(), transaction.atomic(connection.alias):
+            _execute(connection, f"UPDATE django_migrations SET app = app WHERE {first}")  # noqa: S608
+            yield True
+        return
+    with closing(connection.copy()) as holder:
+        holder.set_autocommit(False)
+        if holder.vendor == "postgresql":
+            # A lasting snapshot would keep a concurrent index waiting for this transaction.
+            _execute(holder, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+            _execute(holder, "SET LOCAL idle_in_transaction_session_timeout = 0")
+        select = f"SELECT id FROM django_migrations WHERE {first} FOR UPDATE SKIP LOCKED"  # noqa: S608
+        try:
+            yield _execute(holder, select) > 0
+        finally:
+            holder.rollback()
+
+
+def limit_waits(connection: Any, stack: ExitStack, action: str, *about: Any) -> None:
+    """Let a migration fail, and be repeated, instead of making all queries queue behind it."""
+    if action == "apply_start" and about[0].atomic and connection.vendor == "postgresql":
+        stack.enter_context(transaction.atomic(connection.alias))
+        _execute(connection, "SET LOCAL lock_timeout = '1s'")
+        # A platform may freeze this process while it has locked a table.
+        _execute(connection, "SET LOCAL idle_in_transaction_session_timeout = '30s'")
+
+
+def _execute(connection: Any, statement: str) -> int:
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return int(cursor.rowcount)

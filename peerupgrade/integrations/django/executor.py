@@ -1,0 +1,112 @@
+"""Lets Django's `migrate` work on a database in which operations wait."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import groupby
+from typing import Any
+
+from django.core.management import CommandError
+from django.db.migrations.executor import MigrationExecutor
+
+from peerupgrade.integrations.django.defaults import keeping_defaults
+from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.planning import Deploy, Finding, plan_deploy
+from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
+
+
+class Executor(MigrationExecutor):
+    """Postpones operations before a deploy. For plain `migrate`, it runs those that wait."""
+
+    def __init__(
+        self,
+        connection: Any,
+        progress: Any,
+        *,
+        is_pre_deploy: bool,
+        is_fake: bool,
+        warn: Callable[[str], None],
+    ) -> None:
+        super().__init__(connection, progress)
+        self.loader = History(connection)
+        self._is_pre_deploy, self._warn, self._deploy = is_pre_deploy, warn, Deploy()
+        self._is_fake = is_fake  # Django does not pass the option on if its own plan is empty
+
+    def migration_plan(self, targets: Any, clean_start: bool = False) -> Any:
+        """Return Django's plan. Before a deploy, postpone operations in it, and name its hazards.
+
+        Raises:
+            CommandError: The plan would break the old release.
+        """
+        plan = super().migration_plan(targets, clean_start)
+        if clean_start or self._is_fake or not self._is_pre_deploy:
+            return plan
+        if any(is_backwards for _, is_backwards in plan):
+            raise CommandError(
+                "--pre-deploy cannot take migrations back. Roll the release back first, and then"
+                " repeat this command without the option."
+            )
+        self._deploy = plan_deploy(self.loader, [migration for migration, _ in plan])
+        if refused := [one for one in self._deploy.findings if one.is_refused]:
+            raise CommandError(_refusal(refused))
+        for line in dict.fromkeys(map(str, self._deploy.findings)):
+            self._warn(line)
+        return plan
+
+    def migrate(
+        self,
+        targets: Any,
+        plan: Any,
+        state: Any = None,
+        fake: bool = False,
+        fake_initial: bool = False,
+    ) -> Any:
+        """Run the waiting operations that are due now, and then the plan."""
+        for migration, operations in groupby(self._due(targets, plan), lambda one: one.migration):
+            self.loader.finish(list(operations), self._announce)
+            self.progress_callback("apply_success", migration)
+            state = None
+        with keeping_defaults(self.connection, self._deploy.tables):
+            return super().migrate(targets, plan, state, fake, fake_initial)
+
+    def _announce(self, migration: Any) -> None:
+        self.progress_callback("apply_start", f"the rest of {migration}")
+
+    def _due(self, targets: Any, plan: Any) -> list[Postponed]:
+        if self._is_pre_deploy or any(is_backwards for _, is_backwards in plan):
+            return self._deploy.early
+        if self._is_fake or not (waiting := self.loader.waiting()):
+            return []
+        reached = {key for target in targets if target[1] for key in self.loader.ancestors(target)}
+        return self.loader.with_needs((one for one in waiting if one.key in reached), waiting)
+
+    def apply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
+        """Apply a migration. If it is not atomic, a failed attempt may have left rows behind."""
+        self._forget(migration)
+        return super().apply_migration(state, migration, **options)
+
+    def unapply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
+        """Take a migration back, so that none of its operations waits any longer."""
+        state = super().unapply_migration(state, migration, **options)
+        self._forget(migration)
+        return state
+
+    def _forget(self, migration: Any) -> None:
+        names = [str(migration), *map(".".join, migration.replaces)]
+        self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names]).delete()
+
+
+def _refusal(findings: list[Finding]) -> str:
+    names = dict.fromkeys(str(one.migration) for one in findings)
+    return "\n".join(
+        [
+            "These operations would break the release that is running. Nothing was changed.",
+            *dict.fromkeys(f"  {one}\n    {one.hazard.remedy}" for one in findings),
+            "To run them as plain `migrate` would, and accept errors in the old release,",
+            "add this to your settings:",
+            "  from syzygy import Stage",
+            "  MIGRATION_STAGES_OVERRIDE = {",
+            *(f'      "{name}": Stage.PRE_DEPLOY,' for name in names),
+            "  }",
+        ]
+    )

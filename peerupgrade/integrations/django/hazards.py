@@ -1,0 +1,170 @@
+"""Finds what an operation does to the old release, by comparing the models before and after it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from math import inf
+from typing import Any
+
+from django.db import migrations, models
+from django.db.backends.base.operations import BaseDatabaseOperations
+
+from peerupgrade.integrations.django.defaults import has_db_default, has_shared_default
+from peerupgrade.integrations.django.operations import RENAMES, flattened
+from peerupgrade.integrations.django.schema import Place, Schema, family
+
+_NO_INSERTS = "The old release could no longer add rows"
+_ALLOW_NULL = (
+    "Add the field with null=True and without a default, and tighten it in a later release."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Hazard:
+    """A way in which an operation harms the old release.
+
+    Attributes:
+        text: A sentence that says how.
+        remedy: A sentence that says how to avoid it; "" if only some values are affected.
+        lost: The table or column that disappears, if that is the harm.
+        unfilled: The column for which the old release has no value, if that is the harm.
+    """
+
+    text: str
+    remedy: str = ""
+    lost: Place | None = None
+    unfilled: Place | None = None
+
+
+@dataclass(slots=True)
+class OldRelease:
+    """The release that runs during a deploy. It uses what the database had before that deploy."""
+
+    connection: Any
+    places: set[Place]
+
+    def hazards(self, operation: Any, before: Schema, after: Schema) -> Iterator[Hazard]:
+        """Yield the hazards of an operation that turns one schema into another."""
+        for table, model in before.tables.items():
+            if Place(table) not in self.places or after.tables.get(table) is model:
+                continue
+            if table in after.tables:
+                yield from self._of_table(operation, model, after.tables[table])
+            else:
+                yield _loss(operation, Place(table))
+
+    def _of_table(self, operation: Any, before: Any, after: Any) -> Iterator[Hazard]:
+        table, olds, news = before._meta.db_table, _fields(before), _fields(after)
+        if gone := sorted(olds.keys() - news.keys()):
+            lost = (Place(table, column) for column in gone)
+            yield from (_loss(operation, place) for place in lost if place in self.places)
+            return
+        for column, new in news.items():
+            place, old = Place(table, column), olds.get(column)
+            if old is not None and place in self.places:
+                yield from self._of_known_column(operation, place, old, new)
+            elif not self._is_filled(operation, old, new):
+                text = f"{_NO_INSERTS}, because {place} has no default that suits every row."
+                yield Hazard(text, _ALLOW_NULL, unfilled=place)
+        for columns in sorted(_unique(after) - _unique(before)):
+            unknown = [news[one] for one in columns if Place(table, one) not in self.places]
+            if any(_stays_distinct(one) for one in unknown):
+                continue
+            names = f"{table} ({', '.join(columns)})"
+            if len(unknown) < len(columns):
+                yield Hazard(f"The old release fails if it writes duplicates into {names}.")
+            elif all(column in olds for column in columns) or has_db_default(unknown[0]):
+                text = f"{_NO_INSERTS}, because it has nothing unique for {names}."
+                yield Hazard(text, _ALLOW_NULL, unfilled=Place(table, columns[0]))
+        for name in sorted(_conditions(after) - _conditions(before)):
+            yield Hazard(f"The old release fails if it writes rows that violate {name}.")
+
+    def _of_known_column(
+        self, operation: Any, place: Place, old: Any, new: Any
+    ) -> Iterator[Hazard]:
+        replace = "Add a field with another name, copy the data, and remove the old field."
+        if family(old, self.connection) != family(new, self.connection):
+            yield Hazard(f"The old release expects another type in {place}.", replace)
+        elif _target(new) not in ("", _target(old)) and isinstance(
+            operation, migrations.AlterField
+        ):
+            text = f"The old release does not know that {place} refers to {_target(new)}."
+            yield Hazard(text, replace if _target(old) else "")
+        elif any(now < then for then, now in zip(_room(old), _room(new), strict=True)):
+            yield Hazard(f"The old release fails if it writes a value that no longer fits {place}.")
+        if old.null and not new.null:
+            yield Hazard(f"The old release fails if it writes NULL into {place}.")
+
+    def _is_filled(self, operation: Any, old: Any, new: Any) -> bool:
+        """Return whether the database can fill a column that the old release leaves out."""
+        if new.null or has_db_default(new) or new.db_returning or getattr(new, "generated", False):
+            return True
+        if old and not old.null and family(old, self.connection) == family(new, self.connection):
+            return True  # it was judged when it became required
+        if isinstance(new, models.OrderWrt):
+            return True  # Django adds it with the default 0
+        for one in flattened(operation):
+            if not getattr(one, "preserve_default", True) and one.name == new.name:
+                # A one-off default of a relation would assign new rows to an arbitrary owner.
+                return not new.is_relation and has_shared_default(one.field)
+        return has_shared_default(new)
+
+
+def _loss(operation: Any, place: Place) -> Hazard:
+    remedy = "Deploy a release that no longer uses it first."
+    if isinstance(operation, (*RENAMES, migrations.AlterField, migrations.AlterModelTable)):
+        option = "db_column" if place.column else "db_table"
+        remedy = f'Keep the name in the database with {option}="{place.column or place.table}".'
+    return Hazard(f"The old release still uses {place}.", remedy, lost=place)
+
+
+def _fields(model: Any) -> dict[str, Any]:
+    return {field.column: field for field in model._meta.local_concrete_fields}
+
+
+def _stays_distinct(field: Any) -> bool:
+    """Return whether the values that the database gives to a column never count as duplicates."""
+    if has_db_default(field):
+        default = field.db_default
+        return hasattr(default, "resolve_expression") and not isinstance(default, models.Value)
+    return bool(field.db_returning or (field.null and not has_shared_default(field)))
+
+
+def _unique(model: Any) -> set[tuple[str, ...]]:
+    meta = model._meta
+    columns = {
+        name: one.column for one in meta.local_concrete_fields for name in (one.name, one.attname)
+    }
+    groups = [*meta.unique_together, *(one.fields for one in meta.total_unique_constraints)]
+    groups += [[field.name] for field in meta.local_concrete_fields if field.unique]
+    return {
+        tuple(sorted(columns[name] for name in group))
+        for group in groups
+        if columns.keys() >= set(group)
+    }
+
+
+def _conditions(model: Any) -> set[str]:
+    meta = model._meta
+    return {one.name for one in meta.constraints if one not in meta.total_unique_constraints}
+
+
+def _target(field: Any) -> str:
+    if not isinstance(field, models.ForeignKey):
+        return ""
+    return str(field.related_model._meta.db_table)
+
+
+def _room(field: Any) -> tuple[float, float, float]:
+    """Return the limits of a field's values: their length, and their size below and above zero."""
+    if isinstance(field, models.ForeignKey):
+        return _room(field.target_field)
+    if isinstance(field, models.DecimalField) and field.max_digits:
+        size = 10 ** (field.max_digits - field.decimal_places)
+        return inf, size, size
+    low, high = BaseDatabaseOperations.integer_field_ranges.get(
+        field.get_internal_type(), (-inf, inf)
+    )
+    is_limited = field.max_length and not isinstance(field, models.TextField)
+    return field.max_length if is_limited else inf, -low, high

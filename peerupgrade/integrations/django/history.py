@@ -1,0 +1,171 @@
+"""The migrations of a release as one database has them: applied, unapplied, or partly waiting."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext
+from typing import Any
+
+from django.db import transaction
+from django.db.migrations.loader import MigrationLoader
+from django.db.migrations.recorder import MigrationRecorder
+from django.db.migrations.state import ProjectState
+
+from peerupgrade.integrations.django.defaults import keeping_defaults
+from peerupgrade.integrations.django.operations import (
+    Subject,
+    attributes_added,
+    is_opaque,
+    labels,
+    overlap,
+)
+from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed, table_of
+
+Key = tuple[str, str]
+
+
+class History(MigrationLoader):
+    """Django's loader, with a `Postponed` in the place of each operation that waits.
+
+    Attributes:
+        ordered: All migrations, in the order in which Django applies them.
+    """
+
+    def build_graph(self) -> None:
+        """Read the migrations and the database."""
+        super().build_graph()
+        keys = (key for leaf in self.graph.leaf_nodes() for key in self.graph.forwards_plan(leaf))
+        self.ordered = [self.graph.nodes[key] for key in dict.fromkeys(keys)]
+        self._squashed_into: dict[Key, Key] = {}
+        recorded = {app for app, _ in self.applied_migrations}
+        for key, migration in self.disk_migrations.items():
+            if key in self.applied_migrations and f"{ROW_PREFIX}{migration}" in recorded:
+                self._restore(migration)
+        for key, squashed in self.replacements.items():
+            # Squashing optimizes a removed field away, so the originals have to speak for it.
+            parts = [self.disk_migrations.get(tuple(part)) for part in squashed.replaces]
+            if key in self.graph.nodes and all(parts) and _waiting_in(parts):
+                squashed.operations = [one for part in parts for one in part.operations]
+                self._squashed_into |= dict.fromkeys(map(key_of, parts), key)
+        for postponed in self.waiting():
+            postponed.make_way(self.added_after(postponed))
+
+    def _restore(self, migration: Any) -> None:
+        operations = list(migration.operations)
+        for index, label in enumerate(labels(operations)):
+            for is_prepared in (True, False):
+                postponed = Postponed(migration, label, operations[index], is_prepared=is_prepared)
+                if postponed.row in self.applied_migrations:
+                    migration.operations[index] = postponed
+
+    def added_after(self, operation: Any) -> set[Subject]:
+        """Return the attributes that models get from the operations after the given one."""
+        found: set[Subject] = set()
+        for migration in reversed(self.ordered):
+            for one in reversed(migration.operations):
+                if one is operation:
+                    return found
+                found |= attributes_added(_original(one), migration.app_label)
+        return found
+
+    def applied(self) -> list[Any]:
+        """Return the migrations that the database has recorded, in order."""
+        return [one for one in self.ordered if key_of(one) in self.applied_migrations]
+
+    def unapplied(self) -> list[Any]:
+        """Return the migrations that the database lacks, in order."""
+        return [one for one in self.ordered if key_of(one) not in self.applied_migrations]
+
+    def unknown(self) -> set[Key]:
+        """Return the applied migrations that this release does not have."""
+        squashed = {tuple(key) for one in self.replacements.values() for key in one.replaces}
+        return set(self.applied_migrations.keys() - self.disk_migrations.keys() - squashed)
+
+    def waiting(self) -> list[Postponed]:
+        """Return the operations of applied migrations that have yet to run, in order."""
+        return _waiting_in(self.applied())
+
+    def state(self, *, is_final: bool = False) -> Any:
+        """Return Django's state of the database: as it is, or as it will be when nothing waits."""
+        state = ProjectState(real_apps=self.unmigrated_apps)
+        for migration in self.applied():
+            for one in migration.operations:
+                (_original(one) if is_final else one).state_forwards(migration.app_label, state)
+        return state
+
+    def ancestors(self, key: Key) -> set[Key]:
+        """Return a migration and all those that it depends on."""
+        found = set(self.graph.forwards_plan(self._squashed_into.get(key, key)))
+        return found | {part for part, whole in self._squashed_into.items() if whole in found}
+
+    def may_affect(self, code: Postponed, key: Key) -> bool:
+        """Return whether waiting code or SQL may use the same data as a later migration."""
+        if not is_opaque(code.operation):
+            return False
+        return code.key in self.ancestors(key) or key[0] in dict(self.ancestors(code.key))
+
+    def with_needs(
+        self, wanted: Iterable[Postponed], waiting: Sequence[Postponed]
+    ) -> list[Postponed]:
+        """Return some of the waiting operations and those that must run before them, in order."""
+        chosen = set(wanted)
+        found: list[Postponed] = []
+        for one in reversed(waiting):
+            if one in chosen or any(self._needs(later, one) for later in found):
+                found.insert(0, one)
+        return found
+
+    def _needs(self, later: Postponed, earlier: Postponed) -> bool:
+        if is_opaque(later.operation) and earlier.key in self.ancestors(later.key):
+            return True
+        return overlap(later.subjects, earlier.subjects) or self.may_affect(earlier, later.key)
+
+    def finish(self, operations: Sequence[Postponed], on_start: Callable[[Any], None]) -> None:
+        """Run waiting operations of one migration, in a transaction if the migration is atomic.
+
+        Args:
+            operations: The operations, in order.
+            on_start: Is called with the migration before the database is touched.
+        """
+        connection, migration = self.connection, operations[0].migration
+        final = self.state(is_final=True)
+        # Building the models takes seconds in a large project, so no table is locked meanwhile.
+        steps = [(one, *self._states_around(one)) for one in operations]
+        on_start(migration)
+        with (
+            keeping_defaults(connection, set(map(table_of, final.models.values()))),
+            connection.schema_editor(atomic=migration.atomic) as editor,
+        ):
+            for one, before, after in steps:
+                with (
+                    transaction.atomic(connection.alias) if one.operation.atomic else nullcontext()
+                ):
+                    one.finish(editor, before, after, final)
+                    MigrationRecorder(connection).record_unapplied(*one.row)
+
+    def _states_around(self, operation: Postponed) -> tuple[Any, Any]:
+        """Mark an operation as done, and return the states before and after that."""
+        waiting = self.waiting()
+        for one in waiting:  # code may read the relations that are removed after it
+            one.is_hidden = not is_opaque(operation.operation)
+        before = self.state()
+        operation.is_done = True
+        after = self.state()
+        for one in waiting:
+            one.is_hidden = True
+        _ = before.apps, after.apps
+        return before, after
+
+
+def key_of(migration: Any) -> Key:
+    """Return the app and the name of a migration."""
+    return migration.app_label, migration.name
+
+
+def _original(operation: Any) -> Any:
+    return operation.operation if isinstance(operation, Postponed) else operation
+
+
+def _waiting_in(migrations: Iterable[Any]) -> list[Postponed]:
+    operations = (one for migration in migrations for one in migration.operations)
+    return [one for one in operations if isinstance(one, Postponed) and not one.is_done]

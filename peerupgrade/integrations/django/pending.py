@@ -1,0 +1,206 @@
+"""Reads and applies what a database still lacks after a deploy.
+
+With our Django app, that is the postponed operations of applied migrations. In a project that has
+django-syzygy alone, it is whole migrations that are not applied yet. Django refuses queries in an
+event loop, so call these functions through `in_database_thread`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.db import connections, migrations
+from django.db.migrations.executor import MigrationExecutor
+from django.db.migrations.loader import MigrationLoader
+
+from peerupgrade.core.raising.contractions import Wait
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.django.apps import APP, is_installed
+from peerupgrade.integrations.django.connections import limit_waits, migration_lock
+from peerupgrade.integrations.django.history import History, Key, key_of
+from peerupgrade.integrations.django.operations import AFTER, REMOVALS, own_stage, stage_of
+from peerupgrade.integrations.django.postponed import Postponed
+from peerupgrade.integrations.django.schema import Place, stored_models
+
+
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """What the cluster needs to know of a migration.
+
+    Attributes:
+        key: The label of its app, and its name.
+        release: Its attribute of that name; "" if it has none.
+        follows: The pending migrations that it depends on.
+        needs: The pending migrations that must run before it.
+        obstacle: Why it must not run, whatever the cluster allows.
+        is_post_deploy: False if it should have been applied before this release started.
+    """
+
+    key: Key
+    release: object = ""
+    follows: tuple[Key, ...] = ()
+    needs: tuple[Key, ...] = ()
+    obstacle: Wait | None = None
+    is_post_deploy: bool = True
+
+    def __str__(self) -> str:
+        return ".".join(self.key)
+
+
+def post_deploy_migrations(database: str) -> list[Migration]:
+    """Return all migrations of this release that may have to wait. The database is not asked.
+
+    Raises:
+        ConfigError: The project is not set up for them.
+    """
+    if not apps.ready:
+        raise ConfigError(
+            "the node starts before Django is set up, so it cannot read the migrations",
+            hint="start it at the end of wsgi.py, or after django.setup()",
+        )
+    if not is_installed() and not apps.is_installed("syzygy"):
+        raise ConfigError(
+            "migrate_after_deploy needs the Django app of peerupgrade, or django-syzygy",
+            hint=f'install peerupgrade[django], and add "{APP}" to INSTALLED_APPS',
+        )
+    if database not in settings.DATABASES:
+        raise ConfigError(
+            f"migrate_after_deploy got the database {database!r}, which DATABASES lacks",
+            hint=f"give one of these: {', '.join(settings.DATABASES)}",
+        )
+    may_wait = _may_be_postponed if is_installed() else _is_left_by_syzygy
+    return [
+        Migration(key, _release(migration))
+        for key, migration in sorted(MigrationLoader(None).disk_migrations.items())
+        if may_wait(migration)
+    ]
+
+
+def _release(migration: Any) -> object:
+    return getattr(migration, "release", "")
+
+
+def _may_be_postponed(migration: Any) -> bool:
+    return stage_of(migration) == AFTER or any(
+        isinstance(one, REMOVALS)
+        or own_stage(one) == AFTER
+        or (isinstance(one, migrations.AlterField) and not one.field.null)
+        for one in migration.operations
+    )
+
+
+def _is_left_by_syzygy(migration: Any) -> bool:
+    from syzygy.exceptions import AmbiguousStage  # the middleware works without this package
+    from syzygy.plan import must_post_deploy_migration
+
+    try:
+        return not is_installed() and bool(must_post_deploy_migration(migration))
+    except AmbiguousStage:  # its `migrate --pre-deploy` refuses the migration by name
+        return False
+
+
+def read_pending(database: str) -> list[Migration]:
+    """Return the migrations that the database lacks in part or in whole, each after its needs."""
+    history = History(connections[database])
+    return [*_partly_applied(history), *_unapplied(history)]
+
+
+def _partly_applied(history: History) -> Iterator[Migration]:
+    if not (waiting := history.waiting()):
+        return
+    state, mapped = history.state(), _mapped_places(history.connection)
+    keys = list(dict.fromkeys(one.key for one in waiting))
+    for key in keys:
+        own = [one for one in waiting if one.key == key]
+        needs = {one.key for one in history.with_needs(own, waiting)} - {key}
+        follows = (history.ancestors(key).intersection(keys) | needs) - {key}
+        kept = (
+            mapped[place] for one in own for place in sorted(one.places(state)) if place in mapped
+        )
+        obstacle = _still_mapped(kept) or _overtaken(history, own)
+        yield Migration(
+            key, _release(own[0].migration), tuple(follows), tuple(sorted(needs)), obstacle
+        )
+
+
+def _mapped_places(connection: Any) -> dict[Place, str]:
+    found = {}
+    unmanaged = (model for model in apps.get_models() if not model._meta.managed)
+    for model in (*unmanaged, *stored_models(apps, connection)):
+        meta = model._meta
+        found[Place(meta.db_table)] = meta.label
+        found |= {Place(meta.db_table, one.column): str(one) for one in meta.local_concrete_fields}
+    return found
+
+
+def _still_mapped(names: Iterator[str]) -> Wait | None:
+    if name := next(names, ""):
+        return Wait(f"it removes {name}, which this release still has", needs_operator=True)
+    return None
+
+
+def _overtaken(history: History, operations: list[Postponed]) -> Wait | None:
+    """Leave operations to a later release if that has changed their app since they began to wait.
+
+    This release does not know the present tables. SQLite would rebuild them without their new
+    columns, and a NOT NULL may have been overruled. Only a drop in PostgreSQL is always right.
+    """
+    if history.connection.vendor == "postgresql" and all(
+        isinstance(one.operation, REMOVALS) for one in operations
+    ):
+        return None
+    rows, first = history.applied_migrations, operations[0]
+    for key in sorted(history.unknown()):
+        if key[0] == first.key[0] and rows[key].pk > rows[first.row].pk:
+            return Wait(f"it is left to the later release that has applied {'.'.join(key)}")
+    return None
+
+
+def _unapplied(history: History) -> Iterator[Migration]:
+    unapplied = {key_of(migration): migration for migration in history.unapplied()}
+    for key, migration in unapplied.items():
+        if _is_left_by_syzygy(migration):
+            needs = tuple(one for one in history.graph.forwards_plan(key)[:-1] if one in unapplied)
+            obstacle = _still_mapped(_mapped_names(key[0], migration.operations))
+            yield Migration(key, _release(migration), needs, needs, obstacle)
+        else:
+            yield Migration(key, is_post_deploy=False)
+
+
+def _mapped_names(app: str, operations: list[Any]) -> Iterator[str]:
+    for operation in operations:
+        with suppress(LookupError):
+            if isinstance(operation, migrations.SeparateDatabaseAndState):
+                yield from _mapped_names(app, operation.database_operations)
+            elif isinstance(operation, migrations.DeleteModel):
+                yield apps.get_model(app, operation.name)._meta.label
+            elif isinstance(operation, migrations.RemoveField):
+                meta = apps.get_model(app, operation.model_name)._meta
+                stored = (*meta.local_concrete_fields, *meta.local_many_to_many)
+                yield from (str(field) for field in stored if field.name == operation.name)
+
+
+def apply(database: str, key: Key) -> bool:
+    """Apply what the database lacks of a migration. Return False if another process came first."""
+    connection = connections[database]
+    with migration_lock(connection) as is_held, ExitStack() as stack:
+        if not is_held:
+            return False
+        history = History(connection)
+        history.check_consistent_history(connection)
+        if operations := [one for one in history.waiting() if one.key == key]:
+            if _overtaken(history, operations):
+                return False
+            history.finish(operations, partial(limit_waits, connection, stack, "apply_start"))
+        # With a target that is applied, Django would take back all later migrations.
+        elif key not in history.applied_migrations and not is_installed():
+            executor = MigrationExecutor(connection, partial(limit_waits, connection, stack))
+            executor.loader = history
+            executor.migrate([key], plan=[(history.graph.nodes[key], False)])
+    return True

@@ -1,0 +1,314 @@
+"""Decides which operations of a deploy run before it, which wait, and which are refused.
+
+Theory of operation: the migrations are rehearsed on Django's state, without the database. The old
+release is taken to use everything that the database has at the start. So nothing waits in an empty
+database, in the tables of a new app, or for a field that one deploy both adds and removes.
+
+An operation may need one that waits, for example to reuse the name of its column. The waiting one
+then has to run early, which harms the old release and takes the author's consent. The rehearsal
+starts over with that knowledge, so that one attempt to deploy names every problem.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from django.db import migrations
+
+from peerupgrade.integrations.django.defaults import has_db_default
+from peerupgrade.integrations.django.hazards import Hazard, OldRelease
+from peerupgrade.integrations.django.history import History, Key, key_of
+from peerupgrade.integrations.django.operations import (
+    AFTER,
+    BEFORE,
+    REMOVALS,
+    RENAMES,
+    flattened,
+    is_opaque,
+    labels,
+    overlap,
+    own_stage,
+    stage_of,
+    subjects,
+)
+from peerupgrade.integrations.django.postponed import Postponed, place_of, table_of
+from peerupgrade.integrations.django.schema import Place, Schema, schema_of
+
+_TABLE_RENAMES = (migrations.RenameModel, migrations.AlterModelTable)
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A hazard of an operation that would run before the deploy."""
+
+    migration: Any
+    operation: Any
+    hazard: Hazard
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether the operation breaks the old release without the consent of its author."""
+        stages = (stage_of(self.migration), own_stage(self.operation))
+        return bool(self.hazard.remedy) and BEFORE not in stages
+
+    def __str__(self) -> str:
+        return f"{self.migration} ({self.operation.describe()}): {self.hazard.text}"
+
+
+@dataclass(slots=True)
+class Deploy:
+    """What `migrate --pre-deploy` is going to do.
+
+    Attributes:
+        findings: The hazards for the old release.
+        early: The operations from earlier deploys that have to run first.
+        tables: The tables that the old release uses.
+    """
+
+    findings: list[Finding] = field(default_factory=list)
+    early: list[Postponed] = field(default_factory=list)
+    tables: set[str] = field(default_factory=set)
+
+
+def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
+    """Plan a deploy. In the due migrations, replace each operation that has to wait."""
+    if not due or not history.applied():
+        return Deploy()
+    waiting = history.waiting()
+    early: set[Key] = set()
+    needs = []
+    while True:
+        rehearsal = _Rehearsal(history, early)
+        try:
+            planned = {one: rehearsal.run(one) for one in history.ordered if one in due}
+            break
+        except _NeedError as error:
+            needs.append(error.finding)
+            for one in history.with_needs([error.needed], rehearsal.waiting):
+                early.add(one.row)
+                one.is_done = True
+    for migration, operations in planned.items():
+        migration.operations = operations
+    for one in waiting:
+        one.is_done = False
+    return Deploy(
+        needs + rehearsal.findings,
+        [one for one in waiting if one.row in early],
+        {place.table for place in rehearsal.old.places},
+    )
+
+
+class _NeedError(Exception):
+    def __init__(self, history: History, migration: Any, operation: Any, needed: Postponed) -> None:
+        remedy = f"Deploy {needed.migration} first, and this operation once that has run."
+        if needed.row in history.applied_migrations:
+            remedy = "Deploy again once that has run; `peerupgrade why` says what it waits for."
+        elif needed.migration is migration:
+            remedy = "Use another name, or move this operation to a later release."
+        if is_opaque(operation):
+            remedy += " Or let this migration wait, too, with `stage = Stage.POST_DEPLOY`."
+        text = f"It needs {needed}, which should wait until the old release is gone."
+        self.finding, self.needed = Finding(migration, operation, Hazard(text, remedy)), needed
+
+
+class _Rehearsal:
+    def __init__(self, history: History, early: set[Key]) -> None:
+        self._history, self._early = history, early
+        self._state = history.state()
+        self._schema = self._schema_of(self._state)
+        self.old = OldRelease(history.connection, set(self._schema.places))
+        self.waiting = history.waiting()
+        self.findings: list[Finding] = []
+
+    def _schema_of(self, state: Any) -> Schema:
+        return schema_of(state.apps, self._history.connection)
+
+    def run(self, migration: Any) -> list[Any]:
+        """Rehearse a migration, and return the operations to run in its place."""
+        planned, findings = [], []
+        for label, operation in zip(
+            labels(migration.operations), migration.operations, strict=True
+        ):
+            if type(operation).__name__ == "PostAddField":
+                continue  # with it, django-syzygy drops a default under Django 4.2
+            postponed = self._postpone(migration, label, operation)
+            if postponed and postponed.row in self._early:
+                hazards = [Hazard(one.text) for one in self._step(migration, operation, None)]
+                postponed = None
+            else:
+                hazards = self._step(migration, operation, postponed)
+            findings += [Finding(migration, operation, hazard) for hazard in hazards]
+            planned.append(postponed or operation)
+        self.findings += [one for one in findings if not self._is_undone(one)]
+        return planned
+
+    def _is_undone(self, finding: Finding) -> bool:
+        """Return whether a hazard is over at the end of its transaction, and so never met."""
+        hazard = finding.hazard
+        if not finding.migration.atomic:
+            return False
+        if hazard.unfilled and (model := self._schema.tables.get(hazard.unfilled.table)):
+            fields = model._meta.local_concrete_fields
+            return any(
+                one.column == hazard.unfilled.column and one.null and not one.has_default()
+                for one in fields
+            )
+        # For a renamed model with db_table, Django renames the table, and then renames it back.
+        return isinstance(finding.operation, _TABLE_RENAMES) and hazard.lost in self._schema.places
+
+    def _postpone(self, migration: Any, label: str, operation: Any) -> Postponed | None:
+        is_late = stage_of(migration) == AFTER
+        if self._can_prepare(migration, operation) and (
+            not is_late or isinstance(operation, REMOVALS)
+        ):
+            postponed = Postponed(migration, label, operation, is_prepared=True)
+            postponed.make_way(self._history.added_after(operation))
+            postponed.may_fill = not self._code_before(migration)
+            return postponed
+        if not is_late and own_stage(operation) != AFTER:
+            return None
+        if self._only_drops_default(migration.app_label, operation):
+            return None
+        if (
+            is_opaque(operation)
+            or self._code_before(migration)
+            or not self._is_new(migration.app_label, operation)
+        ):
+            return Postponed(migration, label, operation, is_prepared=False)
+        return None
+
+    def _model(self, app: str, operation: Any) -> Any:
+        name = getattr(operation, "model_name", None) or getattr(operation, "name", None) or ""
+        return self._state.models.get((app, name.lower()))
+
+    def _is_new(self, app: str, operation: Any) -> bool:
+        model = self._model(app, operation)
+        return model is not None and Place(table_of(model)) not in self.old.places
+
+    def _code_before(self, migration: Any) -> list[Postponed]:
+        return [one for one in self.waiting if self._history.may_affect(one, key_of(migration))]
+
+    def _can_prepare(self, migration: Any, operation: Any) -> bool:
+        """Return whether an operation takes away something that is in use, and can do so later."""
+        app = migration.app_label
+        if not isinstance(operation, (*REMOVALS, migrations.AlterField)) or not (
+            model := self._model(app, operation)
+        ):
+            return False
+        is_stored = operation.allow_migrate_model(
+            self._history.connection.alias, self._state.apps.get_model(app, model.name)
+        )
+        used = self._schema.places if self._code_before(migration) else self.old.places
+        own = subjects(operation, app)
+        is_awaited = any(overlap(own, one.subjects) for one in self.waiting)
+        if isinstance(operation, migrations.DeleteModel):
+            return is_awaited or (is_stored and Place(table_of(model)) in used)
+        if not is_stored or not (old := model.fields.get(operation.name)):
+            return False
+        is_used = is_awaited or place_of(model, operation.name) in used
+        if isinstance(operation, migrations.AlterField):
+            new = operation.field
+            return is_used and old.null and not (new.null or new.many_to_many or new.primary_key)
+        if old.primary_key:  # it cannot allow NULL, so it stays only if its whole table goes
+            return is_used and (app, model.name_lower) not in self._history.project_state().models
+        return is_used and not getattr(old.remote_field, "through", None)
+
+    def _only_drops_default(self, app: str, operation: Any) -> bool:
+        """Recognize django-syzygy's second half of an added field. The default is kept anyway."""
+        if not isinstance(operation, migrations.AlterField) or not (
+            model := self._model(app, operation)
+        ):
+            return False
+        old, new = model.fields.get(operation.name), operation.field
+        if old is None or not has_db_default(old) or has_db_default(new):
+            return False
+        ignored = dict.fromkeys(("default", "db_default", *old.non_db_attrs))
+        return (
+            type(old) is type(new)
+            and old.deconstruct()[3] | ignored == new.deconstruct()[3] | ignored
+        )
+
+    def _step(self, migration: Any, operation: Any, postponed: Postponed | None) -> list[Hazard]:
+        """Advance the state by one operation, and return its hazards."""
+        hazards = []
+        if not postponed or postponed.is_prepared:
+            app, before = migration.app_label, self._schema
+            if not (needed := self._needed_for_state(migration, operation, postponed)):
+                hazards = self._advance(app, operation, postponed)
+                needed = self._needed_for_tables(migration, operation, before, hazards)
+            if needed:
+                raise _NeedError(self._history, migration, operation, needed)
+            if is_opaque(operation) and self._may_touch_old_tables(migration):
+                hazards.append(Hazard("Its effect on the old release was not examined."))
+        if postponed:
+            self.waiting.append(postponed)
+        return hazards
+
+    def _may_touch_old_tables(self, migration: Any) -> bool:
+        return not self._history.ancestors(key_of(migration)).isdisjoint(
+            self._history.applied_migrations
+        )
+
+    def _advance(self, app: str, operation: Any, postponed: Postponed | None) -> list[Hazard]:
+        before, real = self._schema, None
+        if isinstance(operation, migrations.SeparateDatabaseAndState) and not is_opaque(operation):
+            real = self._state.clone()
+            for inner in operation.database_operations:
+                inner.state_forwards(app, real)
+        self._state = self._state.clone()  # the models of `before` must stay as they are
+        (postponed or operation).state_forwards(app, self._state)
+        self._schema = self._schema_of(self._state)
+        after = self._schema_of(real) if real else self._schema
+        hazards = list(self.old.hazards(operation, before, after))
+        if isinstance(operation, _TABLE_RENAMES):
+            return self._follow_rename(before, hazards)
+        self.old.places -= {hazard.lost for hazard in hazards}
+        return hazards
+
+    def _follow_rename(self, before: Schema, hazards: list[Hazard]) -> list[Hazard]:
+        """Keep protecting tables under their new names, because they may get the old ones back."""
+        added = self._schema.places.keys() - before.places.keys()
+        if added and added <= self.old.places:
+            return []
+        if hazards:
+            lost = {place.column for place in self.old.places if place not in self._schema.places}
+            self.old.places |= {place for place in added if place.column in lost}
+        return hazards
+
+    def _needed_for_state(
+        self, migration: Any, operation: Any, postponed: Postponed | None
+    ) -> Postponed | None:
+        """Return a waiting operation that cannot change places with this one."""
+        if postponed and isinstance(operation, REMOVALS) and not postponed.alias:
+            return None  # every name stays in the state
+        loses_name = any(isinstance(one, RENAMES + REMOVALS) for one in flattened(operation))
+        if (loses_name or is_opaque(operation)) and (code := self._code_before(migration)):
+            return code[0]
+        own = subjects(operation, migration.app_label)
+        # After a preparation, only the names of fields and models are still in the way.
+        is_naming = loses_name or any(
+            isinstance(one, migrations.CreateModel) for one in flattened(operation)
+        )
+        candidates = (one for one in self.waiting if is_naming or not one.is_prepared)
+        return next((one for one in candidates if overlap(own, one.subjects)), None)
+
+    def _needed_for_tables(
+        self, migration: Any, operation: Any, before: Schema, hazards: list[Hazard]
+    ) -> Postponed | None:
+        """Find a waiting operation that holds a name which is taken now, or prepares the data."""
+        if hazards and (code := self._code_before(migration)):
+            return code[0]
+        taken = {
+            place for place in self._schema.places - before.places if self._schema.places[place] > 1
+        }
+        broken = (
+            subjects(operation, migration.app_label)
+            if any(one.remedy for one in hazards)
+            else set()
+        )
+        for one in self.waiting:
+            if (taken and taken & one.places(self._state)) or overlap(broken, one.subjects):
+                return one
+        return None

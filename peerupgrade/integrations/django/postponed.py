@@ -1,0 +1,226 @@
+"""An operation that waits until the old release is gone, although its migration counts as applied.
+
+Theory of operation: `Postponed` takes the place of the operation in its migration. Instead of the
+operation, it runs a preparation that suits both releases:
+
+    RemoveField      The column allows NULL, and a relation loses its constraint.
+    DeleteModel      The relations of the model lose their constraints.
+    AlterField       Everything but NOT NULL is applied.
+    any other one    Nothing. It waits only because its author has said so.
+
+Django's state therefore describes the tables as they really are. That matters on SQLite, where
+Django rebuilds a table from its state, and would lose a column that the state lacks. It also lets
+Django take a migration back without losing the data that has waited.
+
+Each waiting operation has a row in Django's table of migrations, written in the transaction of its
+migration. Django ignores the row, because it names no installed app.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from typing import Any
+
+from django.db import connection, migrations, models
+from django.db.backends.utils import strip_quotes, truncate_name
+from django.db.migrations.operations.base import Operation
+from django.db.migrations.recorder import MigrationRecorder
+from django.db.migrations.utils import resolve_relation
+
+from peerupgrade.integrations.django.operations import REMOVALS, Subject, subjects, targets
+from peerupgrade.integrations.django.schema import Place
+
+ROW_PREFIX = "peerupgrade:"
+
+
+class Postponed(Operation):
+    """Stands in for an operation of a migration.
+
+    Attributes:
+        key: The app and the name of the migration.
+        row: The app and the name of its row in Django's table.
+        is_prepared: Whether it has a preparation, instead of waiting as a whole.
+        is_done: Whether it has run. It then changes the state as the operation does.
+        is_hidden: Whether code in migrations is kept from following the removed relations.
+        alias: The name of a removed field in the state, if a later operation needs its own.
+        may_fill: Whether NULL may be replaced by the default before the deploy.
+        subjects: What it changes or refers to. It is complete once a state has passed through.
+    """
+
+    def __init__(self, migration: Any, label: str, operation: Any, *, is_prepared: bool) -> None:
+        self.migration, self.operation, self.is_prepared = migration, operation, is_prepared
+        self.key: tuple[str, str] = (migration.app_label, migration.name)
+        self.row = (f"{ROW_PREFIX}{migration}", f"{label} {'prepared' if is_prepared else 'whole'}")
+        self.is_done, self.is_hidden, self.may_fill, self.alias = False, True, True, ""
+        self.subjects = subjects(operation, migration.app_label)
+
+    def __str__(self) -> str:
+        return f"{self.migration} ({self.operation.describe()})"
+
+    def describe(self) -> str:
+        """Return the line for `migrate --plan`."""
+        return f"After the deploy: {self.operation.describe()}"
+
+    @property
+    def _model(self) -> tuple[str, str]:
+        return self.key[0], getattr(self.operation, "model_name", self.operation.name).lower()
+
+    @property
+    def is_not_null(self) -> bool:
+        """Whether only the NOT NULL of an altered field waits."""
+        return self.is_prepared and isinstance(self.operation, migrations.AlterField)
+
+    def make_way(self, added: set[Subject]) -> None:
+        """Give up the name of a removed field if it is among those that later operations add."""
+        if (
+            self.is_prepared
+            and isinstance(self.operation, migrations.RemoveField)
+            and self.subjects & added
+        ):
+            self.alias = f"{self.operation.name}_until_{self.key[1]}".replace("__", "_")
+            self.subjects = {Subject(*self._model, self.alias)}
+
+    def state_forwards(self, app_label: str, state: Any) -> None:
+        """Change Django's state as the database was changed."""
+        for step in [self.operation] if self.is_done else self._preparation(state):
+            step.state_forwards(app_label, state)
+
+    def database_forwards(self, app_label: str, editor: Any, before: Any, after: Any) -> None:
+        """Run the preparation, and record that the operation waits."""
+        if steps := self._preparation(before):
+            if editor.connection.vendor == "postgresql":
+                editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
+            if isinstance(self.operation, migrations.RemoveField):
+                model = before.apps.get_model(*self._model)
+                if not (field := model._meta.get_field(self.operation.name)).many_to_many:
+                    editor.abandon(model, field)
+            migrations.SeparateDatabaseAndState(steps).database_forwards(
+                app_label, editor, before, after
+            )
+        if self.is_not_null and self.may_fill:
+            self._fill(editor, after)
+        MigrationRecorder(editor.connection).record_applied(*self.row)
+
+    def database_backwards(self, app_label: str, editor: Any, after: Any, before: Any) -> None:
+        """Take the preparation back."""
+        steps = migrations.SeparateDatabaseAndState(self._preparation(before))
+        steps.database_backwards(app_label, editor, after, before)
+
+    def finish(self, editor: Any, before: Any, after: Any, final: Any) -> None:
+        """Run the operation.
+
+        Args:
+            editor: Django's schema editor.
+            before: The present state.
+            after: The state in which this operation is done.
+            final: The state in which all waiting operations are done.
+        """
+        operation = self.operation
+        if self.alias:
+            operation = copy(operation)
+            operation.name = self.alias
+        if self.is_not_null:
+            model = final.models.get(self._model)
+            field = model and model.fields.get(operation.name)
+            if not field or field.null:
+                return  # a later migration has overruled it
+            self._fill(editor, before)
+        operation.database_forwards(self.key[0], editor, before, after)
+
+    def _fill(self, editor: Any, state: Any) -> None:
+        model = state.apps.get_model(*self._model)
+        field = copy(model._meta.get_field(self.operation.name))
+        field.null, field.default = False, self.operation.field.default
+        vars(field).pop("_get_default", None)  # Django's cache
+        editor.fill(model, field)
+
+    def places(self, state: Any) -> set[Place]:
+        """Return the names in the database that the operation will free."""
+        if not isinstance(self.operation, REMOVALS) or self._model not in state.models:
+            return set()
+        model = state.models[self._model]
+        if model.options.get("proxy") or not model.options.get("managed", True):
+            return set()
+        if isinstance(self.operation, migrations.RemoveField):
+            name = self.alias or self.operation.name
+            return {place_of(model, name)} if name in model.fields else set()
+        indexes = (*model.options["indexes"], *model.options["constraints"])
+        fields = {place_of(model, name) for name in model.fields}
+        return {Place(table_of(model)), *fields, *(Place(index.name) for index in indexes)}
+
+    def _preparation(self, state: Any) -> list[Any]:
+        if not self.is_prepared:
+            return []
+        operation, model = self.operation, state.models[self._model]
+        if isinstance(operation, migrations.AlterField):
+            field = operation.field.clone()
+            field.null = True
+            return [
+                migrations.AlterField(model.name, operation.name, field, operation.preserve_default)
+            ]
+        if isinstance(operation, migrations.RemoveField):
+            return self._abandon_field(model, operation.name)
+        bases = (
+            resolve_relation(base, *self._model) for base in model.bases if isinstance(base, str)
+        )
+        self.subjects |= {Subject(app, name, "") for app, name in bases}
+        self.subjects |= targets(model.fields.values(), *self._model)
+        return [
+            migrations.AlterField(model.name, name, self._unconstrained(field))
+            for name, field in model.fields.items()
+            if _has_constraint(field)
+        ]
+
+    def _abandon_field(self, model: Any, name: str) -> list[Any]:
+        field = self._unconstrained(model.fields[name])
+        self.subjects |= targets([field], *self._model)
+        if not (field.many_to_many or field.primary_key or getattr(field, "generated", False)):
+            field.null = True
+            if field.unique:
+                field.db_default = models.NOT_PROVIDED
+        steps = [migrations.AlterField(model.name, name, field)]
+        if self.alias:
+            renamed, place = field.clone(), place_of(model, name)
+            renamed.db_table, renamed.db_column = place.table, place.column or None
+            swap = [
+                migrations.RemoveField(model.name, name),
+                migrations.AddField(model.name, self.alias, renamed),
+            ]
+            steps.append(migrations.SeparateDatabaseAndState(state_operations=swap))
+        return steps
+
+    def _unconstrained(self, field: Any) -> Any:
+        if not _has_constraint(field):
+            return field.clone()
+        *_, args, options = field.deconstruct()
+        options["db_constraint"] = False
+        if self.is_hidden:
+            options |= {"related_name": "+", "related_query_name": None}
+            if "on_delete" in options:
+                options["on_delete"] = models.DO_NOTHING
+        return type(field)(*args, **options)
+
+
+def _has_constraint(field: Any) -> bool:
+    if isinstance(field, models.ManyToManyField):
+        return not field.remote_field.through
+    return isinstance(field, models.ForeignKey)
+
+
+def table_of(model: Any) -> str:
+    """Return the table of a model in Django's state, without the cost of building its class."""
+    return model.options.get("db_table") or _shortened(f"{model.app_label}_{model.name_lower}")
+
+
+def place_of(model: Any, name: str) -> Place:
+    """Return the column of a field in Django's state, or the table of a many-to-many field."""
+    field = model.fields[name].clone()
+    if field.many_to_many:
+        usual = _shortened(f"{strip_quotes(table_of(model))}_{name}")
+        return Place(getattr(field, "db_table", None) or usual)
+    field.set_attributes_from_name(name)
+    return Place(table_of(model), field.column or name)
+
+
+def _shortened(name: str) -> str:
+    return str(truncate_name(name, connection.ops.max_name_length()))
