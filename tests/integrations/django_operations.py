@@ -102,6 +102,7 @@ SAFE = {
         FIRST,
         m.RenameModel("Label", "Badge"),
         m.RemoveField("badge", "n"),
+        m.AddField("badge", "rank", models.IntegerField(default=1)),
         m.AlterModelTable("badge", "club_label"),
     ),
     "staged by hand": then(
@@ -122,6 +123,12 @@ SAFE = {
     ),
 }
 NAMED = {
+    "uses the table club_item_tags": then(
+        FIRST, m.RenameModel("Item", "Thing"), m.AlterModelTable("thing", "club_item")
+    ),
+    "uses the table club_label": then(
+        FIRST, m.RenameModel("Label", "Badge"), m.CreateModel("Label", [ID])
+    ),
     'db_column="fax"': then(FIRST, m.RenameField("item", "fax", "telefax")),
     'db_table="club_item"': then(FIRST, NO_FAX, m.RenameModel("Item", "Thing")),
     "another type": then(FIRST, m.AlterField("item", "size", models.TextField(null=True))),
@@ -203,6 +210,15 @@ def test_a_required_field_gets_its_default_before_and_after_the_deploy(old):
         items(FIRST).update(size=None)
         step(release)
         assert {item.size for item in items(release).all()} == {5}
+
+
+def test_the_last_rows_of_the_old_release_do_not_share_a_token(old):
+    optional = then(FIRST, add(models.UUIDField(null=True)))
+    release = then(optional, m.AlterField("item", "new", models.UUIDField(default=uuid.uuid4)))
+    assert not deploys.deploy(optional) + deploys.deploy(release)
+    items(optional).update(new=None)
+    deploys.finish(release)
+    assert len({item.new for item in items(release).all()}) == 2
 
 
 def test_late_code_sees_the_data_that_later_migrations_remove_or_fill(old):

@@ -7,6 +7,7 @@ rebuilds a table for most of them, and PostgreSQL cannot cast every default to a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Container, Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import date, datetime
@@ -94,7 +95,7 @@ class _Editor(BaseDatabaseSchemaEditor):
         default = column_default(self.connection, model._meta.db_table, old.column)
         if has_db_default(old) and not is_shared:
             default = None
-        elif default and self._outdates_default(old, new):
+        elif default and self._outdates(default, old, new):
             if not has_db_default(old):
                 self._set_default(model, old, None)
             default = self._default_of(new)
@@ -103,9 +104,10 @@ class _Editor(BaseDatabaseSchemaEditor):
         with self._keeping(model, new, default):
             super().alter_field(model, old, new, strict)
 
-    def _outdates_default(self, old: Any, new: Any) -> bool:
+    def _outdates(self, default: str, old: Any, new: Any) -> bool:
         is_retyped = family(old, self.connection) != family(new, self.connection)
-        return is_retyped or bool(new.unique and not old.unique)
+        is_call = re.match(r"[\w.]+\(", default)  # the project's own, such as gen_random_uuid()
+        return is_retyped or bool(new.unique and not old.unique and not is_call)
 
     def abandon(self, model: Any, field: Any) -> None:
         """Choose the default of a column that is about to allow NULL because its field is gone.
@@ -134,6 +136,14 @@ class _Editor(BaseDatabaseSchemaEditor):
         table, column = map(self.quote_name, (model._meta.db_table, field.column))
         names = {"table": table, "column": column, "default": default}
         self.execute(self.sql_update_with_default % names, values)
+
+    def fill_each(self, model: Any, field: Any) -> None:
+        """Like `fill`, but give each row a value of its own if the default is a token."""
+        if callable(field.default) and not has_shared_default(field):
+            rows = models.QuerySet(model, using=self.connection.alias).filter(**{field.name: None})
+            for key in rows.order_by().values_list("pk", flat=True):
+                rows.filter(pk=key).update(**{field.attname: field.get_default()})
+        self.fill(model, field)
 
     def column_sql(self, model: Any, field: Any, include_default: bool = False) -> tuple[Any, Any]:
         sql, values = super().column_sql(model, field, include_default)

@@ -15,9 +15,7 @@ from peerupgrade.integrations.django.operations import RENAMES, flattened
 from peerupgrade.integrations.django.schema import Place, Schema, family
 
 _NO_INSERTS = "The old release could no longer add rows"
-_ALLOW_NULL = (
-    "Add the field with null=True and without a default, and tighten it in a later release."
-)
+_ALLOW_NULL = "Let the field allow NULL in this release, and tighten it in a later one."
 
 
 @dataclass(frozen=True, slots=True)

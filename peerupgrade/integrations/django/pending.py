@@ -15,7 +15,7 @@ from typing import Any
 
 from django.apps import apps
 from django.conf import settings
-from django.db import connections, migrations
+from django.db import connections, migrations, router
 from django.db.migrations.executor import MigrationExecutor
 from django.db.migrations.loader import MigrationLoader
 
@@ -169,7 +169,7 @@ def _unapplied(history: History) -> Iterator[Migration]:
             needs = tuple(one for one in history.graph.forwards_plan(key)[:-1] if one in unapplied)
             obstacle = _still_mapped(_mapped_names(key[0], migration.operations))
             yield Migration(key, _release(migration), needs, needs, obstacle)
-        else:
+        elif router.allow_migrate(history.connection.alias, key[0]):
             yield Migration(key, is_post_deploy=False)
 
 

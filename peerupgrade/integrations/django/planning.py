@@ -17,7 +17,7 @@ from typing import Any
 
 from django.db import migrations
 
-from peerupgrade.integrations.django.defaults import has_db_default
+from peerupgrade.integrations.django.defaults import has_db_default, has_shared_default
 from peerupgrade.integrations.django.hazards import Hazard, OldRelease
 from peerupgrade.integrations.django.history import History, Key, key_of
 from peerupgrade.integrations.django.operations import (
@@ -33,7 +33,7 @@ from peerupgrade.integrations.django.operations import (
     stage_of,
     subjects,
 )
-from peerupgrade.integrations.django.postponed import Postponed, place_of, table_of
+from peerupgrade.integrations.django.postponed import Postponed, can_abandon, place_of, table_of
 from peerupgrade.integrations.django.schema import Place, Schema, schema_of
 
 _TABLE_RENAMES = (migrations.RenameModel, migrations.AlterModelTable)
@@ -100,6 +100,10 @@ def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
     )
 
 
+def _can_fill(required: Any) -> bool:
+    return required.has_default() or has_db_default(required) or has_shared_default(required)
+
+
 class _NeedError(Exception):
     def __init__(self, history: History, migration: Any, operation: Any, needed: Postponed) -> None:
         remedy = f"Deploy {needed.migration} first, and this operation once that has run."
@@ -117,7 +121,8 @@ class _Rehearsal:
     def __init__(self, history: History, early: set[Key]) -> None:
         self._history, self._early = history, early
         self._state = history.state()
-        self._schema = self._schema_of(self._state)
+        self._initial = self._schema = self._schema_of(self._state)
+        self._renamed_back: set[Place] = set()
         self.old = OldRelease(history.connection, set(self._schema.places))
         self.waiting = history.waiting()
         self.findings: list[Finding] = []
@@ -156,7 +161,7 @@ class _Rehearsal:
                 for one in fields
             )
         # For a renamed model with db_table, Django renames the table, and then renames it back.
-        return isinstance(finding.operation, _TABLE_RENAMES) and hazard.lost in self._schema.places
+        return hazard.lost in self._renamed_back and hazard.lost in self._schema.places
 
     def _postpone(self, migration: Any, label: str, operation: Any) -> Postponed | None:
         is_late = stage_of(migration) == AFTER
@@ -193,9 +198,8 @@ class _Rehearsal:
     def _can_prepare(self, migration: Any, operation: Any) -> bool:
         """Return whether an operation takes away something that is in use, and can do so later."""
         app = migration.app_label
-        if not isinstance(operation, (*REMOVALS, migrations.AlterField)) or not (
-            model := self._model(app, operation)
-        ):
+        model = self._model(app, operation)
+        if not model or not isinstance(operation, (*REMOVALS, migrations.AlterField)):
             return False
         is_stored = operation.allow_migrate_model(
             self._history.connection.alias, self._state.apps.get_model(app, model.name)
@@ -213,13 +217,12 @@ class _Rehearsal:
             return is_used and old.null and not (new.null or new.many_to_many or new.primary_key)
         if old.primary_key:  # it cannot allow NULL, so it stays only if its whole table goes
             return is_used and (app, model.name_lower) not in self._history.project_state().models
-        return is_used and not getattr(old.remote_field, "through", None)
+        return is_used and can_abandon(old)
 
     def _only_drops_default(self, app: str, operation: Any) -> bool:
         """Recognize django-syzygy's second half of an added field. The default is kept anyway."""
-        if not isinstance(operation, migrations.AlterField) or not (
-            model := self._model(app, operation)
-        ):
+        model = self._model(app, operation)
+        if not model or not isinstance(operation, migrations.AlterField):
             return False
         old, new = model.fields.get(operation.name), operation.field
         if old is None or not has_db_default(old) or has_db_default(new):
@@ -243,6 +246,8 @@ class _Rehearsal:
             if is_opaque(operation) and self._may_touch_old_tables(migration):
                 hazards.append(Hazard("Its effect on the old release was not examined."))
         if postponed:
+            if postponed.is_not_null and not _can_fill(operation.field):
+                hazards.append(Hazard("It has no default, so it will fail while any row has NULL."))
             self.waiting.append(postponed)
         return hazards
 
@@ -270,12 +275,13 @@ class _Rehearsal:
     def _follow_rename(self, before: Schema, hazards: list[Hazard]) -> list[Hazard]:
         """Keep protecting tables under their new names, because they may get the old ones back."""
         added = self._schema.places.keys() - before.places.keys()
-        if added and added <= self.old.places:
-            return []
+        absent = self.old.places - self._schema.places.keys()
+        incomplete = {place.table for place in absent}
+        self._renamed_back |= {place for place in added if place.table not in incomplete}
         if hazards:
-            lost = {place.column for place in self.old.places if place not in self._schema.places}
-            self.old.places |= {place for place in added if place.column in lost}
-        return hazards
+            columns = {place.column for place in absent if place in before.places}
+            self.old.places |= {place for place in added if place.column in columns}
+        return [hazard for hazard in hazards if hazard.lost in self._initial.places]
 
     def _needed_for_state(
         self, migration: Any, operation: Any, postponed: Postponed | None

@@ -98,7 +98,7 @@ class Postponed(Operation):
                 app_label, editor, before, after
             )
         if self.is_not_null and self.may_fill:
-            self._fill(editor, after)
+            editor.fill(*self._required_field(after))
         MigrationRecorder(editor.connection).record_applied(*self.row)
 
     def database_backwards(self, app_label: str, editor: Any, after: Any, before: Any) -> None:
@@ -124,15 +124,15 @@ class Postponed(Operation):
             field = model and model.fields.get(operation.name)
             if not field or field.null:
                 return  # a later migration has overruled it
-            self._fill(editor, before)
+            editor.fill_each(*self._required_field(before))
         operation.database_forwards(self.key[0], editor, before, after)
 
-    def _fill(self, editor: Any, state: Any) -> None:
+    def _required_field(self, state: Any) -> tuple[Any, Any]:
         model = state.apps.get_model(*self._model)
         field = copy(model._meta.get_field(self.operation.name))
         field.null, field.default = False, self.operation.field.default
         vars(field).pop("_get_default", None)  # Django's cache
-        editor.fill(model, field)
+        return model, field
 
     def places(self, state: Any) -> set[Place]:
         """Return the names in the database that the operation will free."""
@@ -199,6 +199,15 @@ class Postponed(Operation):
             if "on_delete" in options:
                 options["on_delete"] = models.DO_NOTHING
         return type(field)(*args, **options)
+
+
+def can_abandon(field: Any) -> bool:
+    """Return whether the column or table of a field can stay, although no model fills it."""
+    if field.many_to_many:
+        return _has_constraint(field)  # otherwise, another model owns the table
+    optional = field.clone()
+    optional.null = True
+    return bool(optional.clone().null)  # the class of a field may insist on NOT NULL
 
 
 def _has_constraint(field: Any) -> bool:
