@@ -50,6 +50,12 @@ def changed(field, kind=None, **options):
     return (kind or type(field))(**field.deconstruct()[3] | options)
 
 
+def save_every_row(apps, _):
+    for model in apps.get_models():
+        for row in model.objects.all():
+            row.save()
+
+
 class Author:
     """Edits models at random. Each edit returns operations that say what the models should be."""
 
@@ -193,7 +199,12 @@ class Author:
             if self.random.random() < 0.15:
                 is_risky = True
                 self._write(self._edit(self.random.choice(risky)))
+            if self.random.random() < 0.3:
+                self._write([migrations.RunPython(save_every_row)])
             self.state = deploys.state_of(self.release)
+            for model in self.state.models.values():  # a rename leaves lists, unlike a real model
+                if groups := model.options.get("unique_together"):
+                    model.options["unique_together"] = set(map(tuple, groups))
         return self.release, is_risky
 
 
