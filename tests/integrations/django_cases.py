@@ -235,6 +235,17 @@ async def test_any_other_forgotten_migration_is_reported(project):
 
 
 @with_the_app
+async def test_a_waiting_removal_is_not_taken_for_a_forgotten_makemigrations(project, capsys):
+    project.drop("a")
+    project.drop("b")
+    await migrate("--pre-deploy")
+    await in_database_thread(call_command, "migrate", "--pre-deploy")
+    printed = capsys.readouterr().out
+    assert "club.drop_a (Remove field a from player)" in printed
+    assert "makemigrations" not in printed
+
+
+@with_the_app
 async def test_what_can_run_is_not_stuck_behind_what_cannot(project):
     await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
     project.add("fails", "AlterField('player', 'b', models.TextField())")

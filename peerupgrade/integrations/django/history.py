@@ -93,6 +93,10 @@ class History(MigrationLoader):
                 (_original(one) if is_final else one).state_forwards(migration.app_label, state)
         return state
 
+    def project_state(self, nodes: Any = None, at_end: bool = True) -> Any:
+        """Return the state as the migrations were written. `migrate` compares it to the models."""
+        return MigrationLoader(None).project_state(nodes, at_end)
+
     def ancestors(self, key: Key) -> set[Key]:
         """Return a migration and all those that it depends on."""
         found = set(self.graph.forwards_plan(self._squashed_into.get(key, key)))
