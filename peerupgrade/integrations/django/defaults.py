@@ -139,7 +139,7 @@ class _Editor(BaseDatabaseSchemaEditor):
 
     def fill_each(self, model: Any, field: Any) -> None:
         """Like `fill`, but give each row a value of its own if the default is a token."""
-        if callable(field.default) and not has_shared_default(field):
+        if field.has_default() and callable(field.default) and not has_shared_default(field):
             rows = models.QuerySet(model, using=self.connection.alias).filter(**{field.name: None})
             for key in rows.order_by().values_list("pk", flat=True):
                 rows.filter(pk=key).update(**{field.attname: field.get_default()})
