@@ -246,6 +246,13 @@ async def test_a_waiting_removal_is_not_taken_for_a_forgotten_makemigrations(pro
 
 
 @with_the_app
+async def test_it_takes_effect_on_a_node_that_already_runs(project):
+    project.drop("a")
+    migrate_after_deploy(await project.start("new", release=None))
+    await project.applies("drop_a")
+
+
+@with_the_app
 async def test_what_can_run_is_not_stuck_behind_what_cannot(project):
     await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
     project.add("fails", "AlterField('player', 'b', models.TextField())")

@@ -108,14 +108,17 @@ def migrate_after_deploy(node: Node, database: str = "default") -> None:
     """Run what `migrate --pre-deploy` has postponed, once the last old process is gone.
 
     A migration with the attribute `release` runs after the raise to that version. Any other one
-    runs when a process has seen a whole bake time pass in which all members have it. A standalone
-    node runs none of them.
+    runs after a bake time in which all members have it. A standalone node runs none of them.
 
     Args:
-        node: A node that has not started. Django must be set up before it starts.
+        node: The node. Django must be set up before it starts. If it already runs, it is too late
+            to refuse a release that does not fit the database.
         database: The alias in the setting DATABASES. Call this function once for each database.
     """
-    internals_of(node).before_start.append(PostDeploy(node, database).register)
+    post_deploy = PostDeploy(node, database)
+    internals_of(node).before_start.append(post_deploy.register)
+    if node.is_running:
+        post_deploy.register_late()
 
 
 def with_database(check: Callable[[], bool | None]) -> Callable[[], Awaitable[bool | None]]:

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import Clearance, Wait
-from peerupgrade.errors import DataError, VersionError
+from peerupgrade.errors import ConfigError, DataError, VersionError
 from peerupgrade.integrations.django.admission import check_models
 from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.pending import (
@@ -58,7 +58,20 @@ class PostDeploy:
         """Add the hooks and the database to the node. Only at its start is Django surely set up."""
         if self.fingerprint or self._node.settings.standalone:
             return
-        migrations = await in_database_thread(post_deploy_migrations, self._alias)
+        self._add(await in_database_thread(post_deploy_migrations, self._alias))
+
+    def register_late(self) -> None:
+        """Add them to a node that already runs. A mistake in the set-up does not stop it."""
+        if self._node.settings.standalone:
+            return
+        try:
+            self._add(post_deploy_migrations(self._alias))
+        except ConfigError as error:
+            _log.error("No post-deploy migration will run: %s", error)  # noqa: TRY400 - it says all
+        else:
+            internals_of(self._node).process.run.registered()
+
+    def _add(self, migrations: Sequence[Migration]) -> None:
         for release in set(filter(None, map(self._release, migrations))):
             self._node.migration(str(release), name=self.name, last=True)(self._after_raise)
         names = " ".join(map(str, migrations))

@@ -1,5 +1,3 @@
-import signal
-import sys
 import time
 
 from club.models import Player
@@ -11,7 +9,6 @@ class Command(BaseCommand):
     help = "A daemon that keeps printing the leading player."
 
     def handle(self, **options):
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
         node.start_in_thread()
         while True:
             print(Player.objects.order_by("-points").first(), flush=True)
