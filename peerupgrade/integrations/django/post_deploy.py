@@ -67,7 +67,7 @@ class PostDeploy:
         try:
             self._add(post_deploy_migrations(self._alias))
         except ConfigError as error:
-            _log.error("No post-deploy migration will run: %s", error)  # noqa: TRY400 - it says all
+            _log.error("No post-deploy migration will run: %s", error)
         else:
             internals_of(self._node).process.run.registered()
 
