@@ -66,6 +66,7 @@ async def test_errors_are_not_forgotten_when_the_clients_give_up(cluster, remedy
     node = await deployed(cluster)
     for _ in range(12):
         await ask(node, "/500")
+        await cluster.advance(seconds=5)
     await cluster.advance(minutes=10)
     (blocker,) = (await node.operations.report()).blockers
     assert "12 of 12 requests have failed on new" in blocker.evidence

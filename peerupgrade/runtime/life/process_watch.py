@@ -33,6 +33,7 @@ from peerupgrade.runtime.life.startup import SLOW_S, possible_need
 _log = logging.getLogger("peerupgrade")
 
 _LOOK_S, _SLOW_LOOK_S, _REPORT_S = 0.5, 2.0, 1.0
+_RECOUNT_S = 10.0  # between reports that differ only in their counts; each wakes the master
 _LETS_GO = {
     None: "It holds the acting version back",
     StartupNeed.HOOKS: "It may be waiting for a `before` hook, so those may run now",
@@ -47,7 +48,7 @@ class ProcessWatch:
         self._declared, self._startup = declared, declared.startup
         self._started, self._membership = started, started.core.membership
         self._is_timed = self._is_ending = False
-        self._next_look_s = -inf
+        self._next_look_s = self._counted_s = -inf
         self._is_starting = started.core.supervision is not None
         self._membership.process = self._report()  # for the admission
 
@@ -85,10 +86,12 @@ class ProcessWatch:
             driver.tasks.keep(self._time_startup)
 
     def _report(self) -> ProcessReport:
-        told = self._membership.process
-        failed, answered = self._declared.answers.failures(self._started.ports.clock.now_s())
-        if 0 < failed < 2 * told.failed:  # each report wakes the master
+        told, now_s = self._membership.process, self._started.ports.clock.now_s()
+        failed, answered = self._declared.answers.failures(now_s)
+        if failed and told.failed and now_s < self._counted_s + _RECOUNT_S:
             failed, answered = told.failed, told.answered
+        else:
+            self._counted_s = now_s
         need = self._startup.need if self._startup.holds_back else None
         return ProcessReport(failed, answered, self._is_ending or servers.is_pool_child(), need)
 
