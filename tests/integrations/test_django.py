@@ -60,7 +60,7 @@ def run_in_example(tmp_path, module, **variables):
     [
         ("cases", "postgresql"),
         pytest.param("cases", "sqlite", marks=pytest.mark.trial),
-        ("operations", "sqlite"),
+        pytest.param("operations", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "postgresql", marks=pytest.mark.trial),
         ("histories", "postgresql"),
     ],
