@@ -1,6 +1,7 @@
 """`peerupgrade test-upgrade`: runs an application's own check through the stages of a deploy.
 
 plan         the commands, from the command line and from pyproject.toml
+scratch      the temporary directory
 releases     copies of the two releases
 differences  the migrations and dependencies in which they differ
 packages     a separate environment for each of them

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from peerupgrade.upgradetest.answers import Answers
-from peerupgrade.upgradetest.database.changes import changed_definitions, lost_rows
+from peerupgrade.upgradetest.database.changes import changed_definitions, lost_rows, missed_changes
 from peerupgrade.upgradetest.database.locations import (
     NAME_A_DATABASE,
     named_in,
@@ -39,6 +39,7 @@ class Inspection:
         self._site, self._plan, self._result = site, site.plan, result
         self._added, self._edited = changed_migrations(site.directories[OLD], site.directories[NEW])
         self._first: dict[str | Path, Schema] = {}
+        self._upgraded: dict[str | Path, Schema] = {}
         self._linked: dict[str | Path, str] = {}
         self._unreadable: dict[str | Path, str] = {}
         self._installed_s, self.breaks_schema = 0.0, False
@@ -66,6 +67,10 @@ class Inspection:
     async def begin(self) -> None:
         """Read the databases as the old release has made them."""
         old, new = self._site.directories[OLD], self._site.directories[NEW]
+        if removed := changed_migrations(new, old)[0]:
+            problem = f"the new release lacks migrations of the old one: {_some(removed)}"
+            remedy = f"If your branch is behind {self._plan.old}, merge or rebase, and test again."
+            self._add([Finding("removed migrations", problem, remedy, "warning")])
         if self._plan.check:
             self._require_shared(OLD)
         else:
@@ -93,12 +98,28 @@ class Inspection:
         are_ours = all(Path(place).is_relative_to(self._site.top) for place in places)
         return bool(self._plan.reset or (places and are_ours))
 
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether the latest comparison found the same schemas and records of migrations."""
+        return self._upgraded == self._first
+
+    async def start_fresh(self) -> None:
+        """Empty the databases, then prepare and start the new release alone."""
+        await self._site.stop()
+        for file in self._linked:
+            for suffix in ("", "-wal", "-shm", "-journal"):
+                await asyncio.to_thread(Path(f"{file}{suffix}").unlink, missing_ok=True)
+        await self._site.reset()
+        await self._site.prepare(NEW)
+        await self._site.start(NEW)
+
     def _require_shared(self, release: str) -> None:
         for file in sqlite_files(self._site.directories[release], self._installed_s):
             self._refuse(
                 f"unshared {file}",
                 f"the {release} release has its own copy of the database {file}",
-                "Put it in {data}, as in --env DATABASE_URL=sqlite:///{data}/db.",
+                "Let the application read the path from a variable (Django: in DATABASES), and"
+                " point that at {data}, as in --env DATABASE_URL=sqlite:///{data}/db.",
             )
 
     def _refuse(self, name: str, problem: str, remedy: str) -> None:
@@ -140,7 +161,7 @@ class Inspection:
 
     async def compare_definitions(self) -> dict[str | Path, Schema]:
         """Compare the schemas with those of the old release, and return them."""
-        now = await self._read()
+        now = self._upgraded = await self._read()
         self._result.tested.tables = [name for name, _ in self._rows()]
         for location, first in self._first.items():
             self.breaks_schema |= self._add(changed_definitions(first, now.get(location, Schema())))
@@ -178,6 +199,34 @@ class Inspection:
         for file in self._added if is_ordered else self._added + self._edited:
             self._refuse(f"not-run {file}", f"nothing has run the migration {file}", remedy)
 
+    async def require_edits_applied(self) -> None:
+        """Raise `StageError` if an edited migration changes only the schema of a new database.
+
+        This empties the databases, so it must be the last step of a test.
+        """
+        if not self._edited:
+            return
+        edits = f"edits to migrations that the old release has run ({_some(self._edited)})"
+        gaps = self._result.not_tested
+        if not self.is_disposable or not self._rows():
+            gaps.append(f"The {edits}. They need the database's URL and --reset.")
+            return
+        self._site.tell("trying the edited migrations on empty data")
+        try:
+            await self.start_fresh()
+            fresh = await self._read()
+        except StageError as error:
+            gaps.append(f"The {edits}. On empty data, {error.failure.reason}.")
+            return
+        gaps.append(f"What the edited migrations do to rows: {_some(self._edited)}.")
+        for location, upgraded in self._upgraded.items():
+            self.breaks_schema |= self._add(missed_changes(fresh.get(location, Schema()), upgraded))
+        if self.breaks_schema:
+            raise StageError(
+                f"an existing database does not get the {edits}",
+                remedy="Restore those files, and add a migration. Each one runs only once.",
+            )
+
     def gaps(self) -> Iterator[str]:
         """Yield a sentence about each part of the data that was not compared."""
         for problem in self._unreadable.values():
@@ -189,8 +238,11 @@ class Inspection:
             )
         if empty := [name for name, rows in self._rows() if rows == 0]:
             yield f"What happens to rows in {counted(len(empty), 'empty table')}: {_some(empty)}."
-        if self._edited:
-            yield f"Edits to migrations that the old release has run: {_some(self._edited)}."
+        if self.is_unchanged and not self._plan.check:
+            yield (
+                "Whether the new release lacks a migration. To find out, add `alembic check`,"
+                " `manage.py makemigrations --check` or the like to --prepare."
+            )
 
 
 def _some(names: Sequence[str]) -> str:

@@ -66,8 +66,8 @@ def copy_release(source: str, target: Path) -> Release:
         else:
             raise ConfigError(
                 f"{source} is neither a revision of this repository nor a directory",
-                hint="a pipeline often clones only one commit: fetch the branch, and name it as in"
-                " origin/main",
+                hint="`git branch --all` lists the branches. If a pipeline has cloned only one"
+                " commit, fetch the branch, and name it as in origin/main",
             )
     except OSError as error:
         raise ConfigError(f"{source or 'the working tree'} cannot be copied: {error}") from None

@@ -24,6 +24,7 @@ from peerupgrade.upgradetest.processes import Process
 from peerupgrade.upgradetest.proxy import Proxy, serving_proxy
 from peerupgrade.upgradetest.releases import copy_release, is_in_repository
 from peerupgrade.upgradetest.result import NotTestedError, StageError
+from peerupgrade.upgradetest.scratch import scratch_directory
 
 OLD, NEW = "old", "new"
 CHECK = "the check"
@@ -299,8 +300,7 @@ async def open_site(
     """
     stack = AsyncExitStack()
     try:
-        temporary = tempfile.TemporaryDirectory(prefix="test-upgrade-", ignore_cleanup_errors=True)
-        top = Path(os.path.realpath(stack.enter_context(temporary)))  # noqa: ASYNC240
+        top = stack.enter_context(scratch_directory(progress))
         server = EmbeddedServer(top / "store", tcp=True, persistent=False)
         await stack.enter_async_context(server)
         proxy = await stack.enter_async_context(serving_proxy())

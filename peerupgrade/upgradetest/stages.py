@@ -89,9 +89,11 @@ class Stages:
         result.not_tested += self.inspection.gaps()
         if rest := sorted({*plan.accept} - {finding.name for finding in result.findings}):
             result.not_tested.append(f"Whatever else the settings accept: {', '.join(rest)}.")
-        error = await failure_of(self.inspection.require_migrated)
-        if error:
+        if error := await failure_of(self.inspection.require_migrated):
             result.stages[1].result = "left out"
+        elif error := await failure_of(self.inspection.require_edits_applied):
+            self._site.stage = 2 if plan.prepare else 3  # where the migrations have run
+            result.stages[self._site.stage - 1].result = "failed"
         return error
 
     async def _run_stage(
@@ -112,9 +114,7 @@ class Stages:
 
     async def new_alone(self) -> None:
         """Try the new release on empty data."""
-        await self._site.reset()
-        await self._site.prepare(NEW)
-        await self._site.start(NEW)
+        await self.inspection.start_fresh()
         for _ in range(2):
             await self._rounds.run("with the new release alone", NEW)
 

@@ -36,6 +36,8 @@ async def run_upgrade_test(plan: Plan, progress: Callable[[str], None]) -> Upgra
                     f" variables that the application needs with --env. {result.remedy}"
                 )
             result.logs = site.keep_logs()
+        elif not plan.check and stages.inspection.is_unchanged:
+            result.summary = "The new release has not changed the schema."
         elif not plan.check:
             result.summary = "The old release can keep using the new schema."
     result.took_s = round(time.monotonic() - began_s, 1)
@@ -59,15 +61,25 @@ async def _blame(
         if not stage.requests or site.problem():
             remedy = "Correct the command, or add --install."
         return "release_fails", "The old release fails alone, before any upgrade.", error, remedy
-    if not stages.inspection.breaks_schema:
+    if stage.number == 2 and not stages.is_prepared and not site.problem():
+        remedy = (
+            "The migration works on an empty database, but not on that of the old release. Let it"
+            " continue from that release's last migration, and fill or correct existing rows"
+            " before it adds a constraint."
+        )
+    if stages.inspection.breaks_schema:  # at any stage, since a server may migrate when it starts
+        remedy = STAGES["old release, new one prepared"]
+    else:
         if stage.number < len(STAGES) and (alone := await failure_of(stages.new_alone)):
-            notes.append(f"At stage {stage.number}: {error.failure.reason}.")
+            if alone.failure.reason != error.failure.reason:
+                notes.append(f"At stage {stage.number}: {error.failure.reason}.")
             if not stages.inspection.is_disposable:
                 notes.append(
                     "Only the store and {data} were emptied for that. Other data needs --reset."
                 )
             summary = "The new release also fails alone, so this says nothing about the upgrade."
-            return "release_fails", summary, alone, "Correct the new release, or the check."
+            command = "the check" if site.plan.check else "its commands"
+            return "release_fails", summary, alone, f"Correct the new release, or {command}."
         if unchanged := await _against_itself(site, stages):
             notes.append(f"With the new release, at stage {stage.number}: {error.failure.reason}.")
             summary = f'{_NOT_TESTED} The test also fails if the "new" release is the old one.'

@@ -163,4 +163,4 @@ def test_ctrl_c_leaves_no_process_and_no_file(tmp_path):
     assert test.returncode in (130, -signal.SIGINT)
     assert len(started) >= 5
     assert [one for one in started if one.is_running() and one.status() != "zombie"] == []
-    assert list(temporary.iterdir()) == []
+    wait_until(lambda: not any(temporary.iterdir()))

@@ -8,9 +8,12 @@ import zipfile
 
 import pytest
 
+from peerupgrade.errors import ConfigError
+from peerupgrade.upgradetest import scratch
 from peerupgrade.upgradetest.differences import changed_migrations, changes_dependencies
 from peerupgrade.upgradetest.packages import Packages
 from peerupgrade.upgradetest.releases import copy_release
+from tests.support.waiting import wait_until
 from tests.upgradetest.test_verdicts import commit, write
 
 SITE = f".venv/lib/python3.{sys.version_info.minor}/site-packages"
@@ -77,6 +80,29 @@ def test_a_package_that_was_built_from_changed_sources_cannot_be_shared(shop):
         for name in ("main", "")
     )
     assert list(old.unfit_for(new, syncs_python=False)) == ["libs/prices.py"]
+
+
+def test_a_slow_removal_ends_in_the_background_and_follows_no_link(tmp_path, monkeypatch):
+    slow_rm = f'#!/bin/sh\nuntil [ -e {tmp_path}/go ]; do sleep 0.05; done; exec /bin/rm "$@"'
+    write(tmp_path, {"rm": slow_rm})
+    (tmp_path / "rm").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setattr(scratch, "_WAIT_S", 0)
+    told = []
+    try:
+        with scratch.scratch_directory(told.append) as directory:
+            (directory / "link").symlink_to(tmp_path)
+            directory.chmod(0o500)
+        assert told == [f"deleting {directory} in the background"]
+    finally:
+        (tmp_path / "go").touch()
+    wait_until(lambda: not directory.exists())
+    assert (tmp_path / "rm").exists()
+
+
+def test_the_error_for_an_unknown_branch_says_how_to_list_the_branches(shop):
+    with pytest.raises(ConfigError, match="git branch --all"):
+        copy_release("master", shop.with_name("copy"))
 
 
 def test_a_release_knows_its_version_from_git(shop):

@@ -60,6 +60,10 @@ AT_START = {"prepare": "", "run": "python3 -S migrate.py && python3 -S app.py"}
 DROP = {"migrations/2.sql": "ALTER TABLE item DROP fax"}
 ADD = {"migrations/2.sql": "ALTER TABLE item ADD note text"}
 ZERO = {"migrations/2.sql": "UPDATE item SET price = 0"}
+EDIT = {"migrations/1.sql": SHOP["migrations/1.sql"].replace("fax", "note text, fax")}
+TWINS = {"migrations/2.sql": "INSERT INTO item (price) VALUES (1), (1)"}
+UNIQUE = {"migrations/2.sql": "", "migrations/3.sql": "CREATE UNIQUE INDEX one ON item (price)"}
+OWN_FILE = SCHEMA_ONLY | {"env.DB": "db"}
 UPLOADS = """file = pathlib.Path(path[1:])
     row = (file.touch() or row) if request["REQUEST_METHOD"] == "POST" else file.exists() and row"""
 FAILING_JOB = """try: pathlib.Path(os.environ["DB"] + ".job").exists() and {}["job"]
@@ -86,6 +90,29 @@ CASES = [
         "release_fails",
         "the check exited",
         settings={"check": "python3 check.py {url} && ! mkdir {data}/once"},
+    ),
+    case("edit", "upgrade_fails", "differs item.note", EDIT, settings=OWN_FILE, ci=True),
+    case("edit, with a check", "upgrade_fails", "differs item.note", EDIT),
+    case("edit, at the start", "upgrade_fails", "differs item.note", EDIT, settings=AT_START),
+    case(
+        "edit of a comment",
+        "passed",
+        "do to rows",
+        ADD | {"migrations/1.sql": f"/* Items. */ {SHOP['migrations/1.sql']}"},
+        settings=OWN_FILE,
+    ),
+    case("edit that cannot run", "passed", "On empty data", {"migrations/1.sql": "?"}),
+    case("forgotten migration", "passed", "lacks a migration", settings=SCHEMA_ONLY),
+    case("branch is behind", "passed", "merge or rebase", dict.fromkeys(ADD), ADD, SCHEMA_ONLY),
+    case("advice on a crash", "upgrade_fails", "works on an empty", UNIQUE, TWINS, OWN_FILE),
+    case("advice on a drop", "upgrade_fails", "Only add in this", DROP, settings=AT_START),
+    case("advice on a file", "not_tested", "read the path from", settings={"env.DB": "db"}),
+    case(
+        "advice without a check",
+        "release_fails",
+        "Correct the new release, or its commands.",
+        {"migrations/2.sql": "?"},
+        settings=SCHEMA_ONLY,
     ),
     case("added column", "passed", '"answers": 1', ADD),
     case("column that the check ignores", "upgrade_fails", "dropped item.fax", DROP),
@@ -201,7 +228,10 @@ CASES = [
 def write(directory, files):
     for name, text in files.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (directory / name).write_text(text)
+        if text is None:
+            (directory / name).unlink()
+        else:
+            (directory / name).write_text(text)
 
 
 def commit(directory, files):

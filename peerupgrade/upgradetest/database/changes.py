@@ -21,6 +21,7 @@ _REMEDIES = {
     "narrowed": "Keep the type in this deploy, or add a second column with the new type.",
     "emptied": "Correct the migration, so that it keeps the rows.",
     "constrained": "Make sure that the old release never violates it.",
+    "differs": "Make this change in a new migration.",
 }
 
 
@@ -88,6 +89,16 @@ def _new_constraints(old: Table, new: Table) -> Iterator[str]:
         known = copies + enums if constraint.startswith("CHECK") else copies
         if not any(mentions(constraint, name) for name in known):
             yield constraint
+
+
+def missed_changes(fresh: Schema, upgraded: Schema) -> Iterator[Finding]:
+    """Find where an upgraded database offers the new release less than a fresh one does."""
+    for change in changed_definitions(fresh, upgraded):
+        if change.level == "failure":
+            kind, _, subject = change.name.partition(" ")
+            state = "is missing" if kind == "dropped" else "accepts fewer values"
+            problem = f"{state} after the upgrade, compared with a fresh installation"
+            yield _finding("differs", subject, problem)
 
 
 def lost_rows(before: Schema, after: Schema) -> Iterator[Finding]:
