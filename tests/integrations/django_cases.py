@@ -254,10 +254,11 @@ async def test_it_takes_effect_on_a_node_that_already_runs(project):
 
 @with_the_app
 async def test_what_can_run_is_not_stuck_behind_what_cannot(project):
-    await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
     project.add("fails", "AlterField('player', 'b', models.TextField())")
     project.drop("fax")
     project.drop("a")
+    await migrate("--pre-deploy")
+    await sql("INSERT INTO club_player (name, points, fax, pager) VALUES ('ann', 0, '', '')")
     await project.start("new")
     await project.waits("club.fails has failed", applied=["drop_a"])
 

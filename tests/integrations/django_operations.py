@@ -5,7 +5,7 @@ import uuid
 import django
 import pytest
 from django.core.management import CommandError
-from django.db import connection, models
+from django.db import IntegrityError, connection, models
 from django.db import migrations as m
 from django.db.models import CASCADE, F
 from django.test import override_settings
@@ -54,6 +54,7 @@ NO_FAX = m.RemoveField("item", "fax")
 NOTHING = m.RunPython(m.RunPython.noop)
 UNIQUE = m.AddConstraint("item", models.UniqueConstraint(fields=["fax"], name="one_fax"))
 REQUIRED = m.AlterField("item", "size", models.IntegerField(default=5), preserve_default=False)
+NO_DEFAULT = m.AlterField("item", "size", models.IntegerField(db_index=True))
 
 
 def add(field, name="new", **options):
@@ -212,6 +213,31 @@ def test_a_required_field_gets_its_default_before_and_after_the_deploy(old):
         assert {item.size for item in items(release).all()} == {5}
 
 
+@pytest.mark.parametrize("atomic", [True, False])
+def test_null_without_a_default_stops_the_deploy_as_it_stops_plain_migrate(old, atomic):
+    items(FIRST).update(size=None)
+    before = deploys.schema(), deploys.recorded()
+    release = then(FIRST, NO_DEFAULT, atomic=atomic)
+    with pytest.raises(IntegrityError):
+        deploys.migrate(then(FIRST, NO_DEFAULT))
+    with pytest.raises(CommandError, match=r"NULL in the column club_item\.size"):
+        deploys.migrate(release, "--pre-deploy")
+    assert (deploys.schema(), deploys.recorded()) == before
+    assert not deploys.deploy(then(then(FIRST, update(size=1)), NO_DEFAULT, atomic=atomic))
+
+
+@pytest.mark.parametrize(
+    "earlier", [then(FIRST, REQUIRED), then(FIRST, update(size=5), stage=LATE)]
+)
+def test_null_that_a_waiting_operation_will_fill_stops_no_deploy(old, earlier):
+    deploys.deploy(earlier)
+    items(FIRST).update(size=None)
+    release = then(earlier, NO_DEFAULT)
+    assert not deploys.deploy(release)
+    deploys.finish(release)
+    assert {item.size for item in items(release).all()} == {5}
+
+
 def test_the_last_rows_of_the_old_release_do_not_share_a_token(old):
     optional = then(FIRST, add(models.UUIDField(null=True)))
     release = then(optional, m.AlterField("item", "new", models.UUIDField(default=uuid.uuid4)))
@@ -233,6 +259,15 @@ def test_late_code_sees_the_data_that_later_migrations_remove_or_fill(old):
     old.work()
     deploys.finish(release, lambda ready: ready[-1])
     assert {item.size for item in items(release).all()} == {1}
+
+
+def test_a_late_removal_of_a_constraint_keeps_old_upserts_working(old):
+    release = then(FIRST, m.AlterUniqueTogether("item", set()), stage=LATE)
+    assert not deploys.deploy(release)
+    rows, fields = items(FIRST), {"unique_fields": ["owner", "size"], "update_fields": ["fax"]}
+    duplicate = rows.model(fax="new", **rows.values("owner_id", "size")[0])
+    rows.bulk_create([duplicate], update_conflicts=True, **fields)
+    assert (rows.count(), rows.filter(fax="new").count()) == (2, 1)
 
 
 def test_waiting_is_a_remedy_for_a_reused_name(old):

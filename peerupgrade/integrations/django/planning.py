@@ -171,6 +171,9 @@ class _Rehearsal:
             postponed = Postponed(migration, label, operation, is_prepared=True)
             postponed.make_way(self._history.added_after(operation))
             postponed.may_fill = not self._code_before(migration)
+            postponed.refuses_null = postponed.may_fill and not (
+                own_stage(operation) == AFTER or self._is_awaited(migration.app_label, operation)
+            )
             return postponed
         if not is_late and own_stage(operation) != AFTER:
             return None
@@ -195,6 +198,11 @@ class _Rehearsal:
     def _code_before(self, migration: Any) -> list[Postponed]:
         return [one for one in self.waiting if self._history.may_affect(one, key_of(migration))]
 
+    def _is_awaited(self, app: str, operation: Any) -> bool:
+        """Return whether a waiting operation concerns the same field or model."""
+        own = subjects(operation, app)
+        return any(overlap(own, one.subjects) for one in self.waiting)
+
     def _can_prepare(self, migration: Any, operation: Any) -> bool:
         """Return whether an operation takes away something that is in use, and can do so later."""
         app = migration.app_label
@@ -205,8 +213,7 @@ class _Rehearsal:
             self._history.connection.alias, self._state.apps.get_model(app, model.name)
         )
         used = self._schema.places if self._code_before(migration) else self.old.places
-        own = subjects(operation, app)
-        is_awaited = any(overlap(own, one.subjects) for one in self.waiting)
+        is_awaited = self._is_awaited(app, operation)
         if isinstance(operation, migrations.DeleteModel):
             return is_awaited or (is_stored and Place(table_of(model)) in used)
         if not is_stored or not (old := model.fields.get(operation.name)):

@@ -21,12 +21,14 @@ from __future__ import annotations
 from copy import copy
 from typing import Any
 
+from django.core.management import CommandError
 from django.db import connection, migrations, models
 from django.db.backends.utils import strip_quotes, truncate_name
 from django.db.migrations.operations.base import Operation
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.utils import resolve_relation
 
+from peerupgrade.integrations.django.defaults import has_db_default
 from peerupgrade.integrations.django.operations import REMOVALS, Subject, subjects, targets
 from peerupgrade.integrations.django.schema import Place
 
@@ -44,6 +46,7 @@ class Postponed(Operation):
         is_hidden: Whether code in migrations is kept from following the removed relations.
         alias: The name of a removed field in the state, if a later operation needs its own.
         may_fill: Whether NULL may be replaced by the default before the deploy.
+        refuses_null: Whether a NULL that no default replaces stops the deploy.
         subjects: What it changes or refers to. It is complete once a state has passed through.
     """
 
@@ -52,6 +55,7 @@ class Postponed(Operation):
         self.key: tuple[str, str] = (migration.app_label, migration.name)
         self.row = (f"{ROW_PREFIX}{migration}", f"{label} {'prepared' if is_prepared else 'whole'}")
         self.is_done, self.is_hidden, self.may_fill, self.alias = False, True, True, ""
+        self.refuses_null = False
         self.subjects = subjects(operation, migration.app_label)
 
     def __str__(self) -> str:
@@ -87,6 +91,8 @@ class Postponed(Operation):
 
     def database_forwards(self, app_label: str, editor: Any, before: Any, after: Any) -> None:
         """Run the preparation, and record that the operation waits."""
+        if self.is_not_null and self.refuses_null:
+            self._check_rows(editor, before, after)
         if steps := self._preparation(before):
             if editor.connection.vendor == "postgresql":
                 editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
@@ -100,6 +106,19 @@ class Postponed(Operation):
         if self.is_not_null and self.may_fill:
             editor.fill(*self._required_field(after))
         MigrationRecorder(editor.connection).record_applied(*self.row)
+
+    def _check_rows(self, editor: Any, before: Any, after: Any) -> None:
+        """Fail where plain `migrate` would, so that no release starts on rows it cannot use."""
+        _, field = self._required_field(after)
+        if has_db_default(field) or editor.effective_default(field) is not None:
+            return
+        rows = models.QuerySet(before.apps.get_model(*self._model), using=editor.connection.alias)
+        if rows.filter(**{f"{field.name}__isnull": True}).exists():
+            place = place_of(before.models[self._model], field.name)
+            raise CommandError(
+                f"{self} makes the field required, but some rows have NULL in {place}."
+                " Give the field a default in this migration, or fill those rows first."
+            )
 
     def database_backwards(self, app_label: str, editor: Any, after: Any, before: Any) -> None:
         """Take the preparation back."""
