@@ -17,10 +17,12 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.core.explain import rollout_blockers
 from peerupgrade.core.messages.inputs import ContractedEarly, ContractionWaits
+from peerupgrade.core.model.member import StartupNeed
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.reasons import every_code
+from peerupgrade.runtime.node import internals_of
 from tests.acceptance.walk import WALKED, walks
 from tests.core.builders import member, record, snapshot
 from tests.data.conftest import register_1, register_2
@@ -508,6 +510,27 @@ async def test_bake_time(walk):
         node.installed_changed("2.0")
     await walk.obey("bake_time", command="bake end")
     await walk.data_is("2.0")
+
+
+@walks("requests_fail")
+async def test_requests_fail(walk):
+    await walk.form("a", bake_s=3600.0)
+    for _ in range(10):
+        internals_of(walk.nodes["a"]).answers.count(500)
+    walk.nodes["a"].installed_changed("2.0")
+    await walk.obey("requests_fail", command="bake end")
+    await walk.data_is("2.0")
+
+
+@walks("still_starting")
+async def test_still_starting(walk):
+    await walk.form("a")
+    node = walk.nodes["a"]
+    node.expect_startup()
+    node._declared.startup.need = StartupNeed.HOOKS  # as after 20 seconds
+    node.installed_changed("2.0")
+    await walk.blocked("still_starting", "a", "wait_settled")
+    await node.wait_settled("2.0", timeout_s=60)
 
 
 @walks("anonymous_store")

@@ -204,7 +204,7 @@ async def test_start_raise_outage_and_stop(server, store, tmp_path):
 
         link.refuse()
         # Each job of RQ is a new process, which cannot even join now.
-        failure = "StaleVersionError" if server.name == "RQ" else "UnavailableError"
+        failure = "OutageError" if server.name == "RQ" else "UnavailableError"
         assert (await app.ask("note"))[1] == failure
         await app.all_answer("gates", ["note-titles"])
         link.heal()
