@@ -6,11 +6,14 @@ import asyncio
 import selectors
 import threading
 from collections.abc import Callable
+from concurrent.futures import Future
 from math import inf, ulp
 from typing import Any
 
 from peerupgrade.adapters.threads import ThreadPerCall
 from peerupgrade.core.messages.inputs import TimerFired
+
+_Call = Callable[[], None]
 
 _IO_S = 0.001  # real time that sockets and threads get before the clock jumps
 _LONG_S = 60.0
@@ -60,9 +63,17 @@ class JumpingSelector(selectors.DefaultSelector):
 class _Deferring(ThreadPerCall):
     """An executor that hands each call to a function, which chooses its thread."""
 
-    def __init__(self, take: Callable[[Callable[[], None]], None]) -> None:
+    def __init__(
+        self, take: Callable[[Callable[[], None]], None], has_ended: threading.Event
+    ) -> None:
         super().__init__(1)
-        self._take = take
+        self._take, self._has_ended = take, has_ended
+
+    def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        """Defer a call. The event is set before the event loop can learn of its result."""
+        future = super().submit(fn, *args, **kwargs)
+        future.add_done_callback(lambda _: self._has_ended.set())
+        return future
 
     def _begin(self, work: Callable[[], None]) -> None:
         self._take(work)
@@ -87,7 +98,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         self.main: asyncio.Task[Any] | None = None
         self.last_long_timer_s = 0.0
         self._long_timers: list[tuple[float, asyncio.TimerHandle]] = []  # with when they were set
-        self._borrowers: list[tuple[Callable[[], None], ...]] = []
+        self._borrowers: list[tuple[_Call, _Call, _Call, threading.Event]] = []
         super().__init__(self._jumping)
 
     def run_until_complete(self, future: Any) -> Any:
@@ -156,14 +167,14 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         the test, so once `hold` returns, the loop runs in another thread until the hook has ended.
         `release` makes `hold` return.
         """
-        return _Deferring(lambda work: self._borrowers.append((work, hold, release)))
+        ended = threading.Event()
+        return _Deferring(lambda work: self._borrowers.append((work, hold, release, ended)), ended)
 
     def _run_once(self) -> None:
         """Run one iteration of asyncio's loop, and then the hooks. No task is running by then."""
         self._iterate()
         while self._borrowers:
-            work, hold, release = self._borrowers.pop(0)
-            has_ended = threading.Event()
+            work, hold, release, has_ended = self._borrowers.pop(0)
             self._jumping.threads += 1  # the clock must not jump before the loop is back
             asyncio._set_running_loop(None)  # noqa: SLF001 - documented for authors of loops
             deputy = ThreadPerCall(1).submit(self._deputise, hold, has_ended)
