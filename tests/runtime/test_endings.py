@@ -49,6 +49,11 @@ def terminate_child():
     child.start(), child.terminate(), child.join()
     assert child.exitcode == -15
 
+def report_after_goodbye():
+    from peerupgrade.adapters.termination import before_termination
+    never = concurrent.futures.Future()
+    before_termination(lambda: time.sleep(0.5) or node.expect_startup() or never)
+
 def pools(method):
     context = multiprocessing.get_context(method)
     with context.Pool(1) as pool, concurrent.futures.ProcessPoolExecutor(1, context) as executor:
@@ -82,6 +87,7 @@ async def witness(tmp_path):
         ("start(); terminate_child(); never_returns()", -15, 0),
         ("node.expect_startup(); start(); never_returns()", -15, 1),
         ("start(); signal.signal(15, lambda *_: sys.exit()); stop_me(); time.sleep(60)", 0, 0),
+        ("start(); report_after_goodbye(); never_returns()", -15, 0),
         ("pools('spawn')", 0, 0),
         ("pools('forkserver')", 0, 0),
     ],

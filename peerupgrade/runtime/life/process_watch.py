@@ -162,6 +162,8 @@ class ProcessWatch:
             return
         await self._wait_briefly(lambda: leave_of(membership) is not None)
         if (leave := leave_of(membership)) and membership.store_failed_s is None:
+            if not self._started.conditions.is_stopping:
+                self._started.driver.stopped.set()  # or it would miss its membership, and rejoin
             await self._started.ports.store.call(replace(leave, has_failed=self.has_failed))
 
     async def _wait_briefly(self, reached: Callable[[], bool]) -> None:
