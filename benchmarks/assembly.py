@@ -49,8 +49,8 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.sim.agenda import Agenda
-from peerupgrade.sim.redis_servers import SimStore
+from peerupgrade.lab.sim.agenda import Agenda
+from peerupgrade.lab.sim.redis_servers import SimStore
 
 _DELAY_S = (0.0002, 0.001)
 _TTL_S = 3.0

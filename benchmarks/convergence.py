@@ -28,7 +28,7 @@ from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers import etcd, same_work
 from benchmarks.pictures import Samples
-from peerupgrade.loadtest.crowd import (
+from peerupgrade.lab.loadtest.crowd import (
     ALONE_MAX,
     PROCESSES,
     StorePlace,
@@ -36,8 +36,8 @@ from peerupgrade.loadtest.crowd import (
     is_in_memory,
     store_place,
 )
-from peerupgrade.loadtest.processes import WorkerProcess
-from peerupgrade.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
+from peerupgrade.lab.loadtest.processes import WorkerProcess
+from peerupgrade.lab.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
 from tests.support.distance import distant_port, distant_url
 
 if TYPE_CHECKING:

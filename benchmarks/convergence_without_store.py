@@ -14,8 +14,8 @@ import signal
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers.serf import HOW_TO_GET, is_installed, user_events
-from peerupgrade.loadtest.crowd import Crowd, StorePlace, form, store_place
-from peerupgrade.loadtest.raises import last_mark
+from peerupgrade.lab.loadtest.crowd import Crowd, StorePlace, form, store_place
+from peerupgrade.lab.loadtest.raises import last_mark
 
 ABOUT = "convergence --without-store: a raise by gossip only, compared to a user event of Serf"
 LASTS = "about 4 min"

@@ -9,10 +9,10 @@ from pathlib import Path
 from benchmarks.frame import Figures, Goal, Run, percentile
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.frames import Frames
+from peerupgrade.adapters.wire.keyring import Key, Keyring
+from peerupgrade.adapters.wire.packet_guards import SourceLimits
 from peerupgrade.core.messages.packets import Ack, Digest, Heartbeat
-from peerupgrade.wire.frames import Frames
-from peerupgrade.wire.keyring import Key, Keyring
-from peerupgrade.wire.packet_guards import SourceLimits
 
 ABOUT = "sealing and opening a gossip packet with 7 heartbeats, and sending it over loopback"
 LASTS = "about 10 s"

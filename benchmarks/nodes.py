@@ -19,6 +19,7 @@ from redis.asyncio import Redis
 
 from benchmarks.agents import memory_mib
 from benchmarks.shared_records import read_once, share_records
+from peerupgrade.adapters.ports import Bus, Store
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.api.metrics import metrics_text
@@ -28,8 +29,7 @@ from peerupgrade.core.messages.requests import Commit, Request
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
-from peerupgrade.loadtest.worker import BusFilter, NodeWorker, noted, run_nodes
-from peerupgrade.ports import Bus, Store
+from peerupgrade.lab.loadtest.worker import BusFilter, NodeWorker, noted, run_nodes
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext

@@ -29,6 +29,8 @@ from benchmarks.assembly import Assembly
 from benchmarks.frame import Figures, Goal, Run
 from benchmarks.gossip_crowd import GossipCrowd
 from benchmarks.pictures import Samples, blank
+from peerupgrade.adapters.wire.fields import member_to_fields, record_to_fields, request_to_fields
+from peerupgrade.adapters.wire.packets import packet_to_bytes
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
     LockReleased,
@@ -46,8 +48,6 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
-from peerupgrade.wire.fields import member_to_fields, record_to_fields, request_to_fields
-from peerupgrade.wire.packets import packet_to_bytes
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure

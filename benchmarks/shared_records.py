@@ -12,10 +12,10 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Any
 
 from peerupgrade.adapters.redis import store
+from peerupgrade.adapters.wire import fields, record_from_fields, record_to_fields
+from peerupgrade.adapters.wire.record_changes import mark_of, read_broadcast
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.wire import fields, record_from_fields, record_to_fields
-from peerupgrade.wire.record_changes import mark_of, read_broadcast
 
 _KEPT_MAX = 2000  # some nodes are hundreds of commits behind the others
 _YOUNG_OBJECTS = 200_000  # between two collections; Python's default suits a process with one node

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, percentile
-from peerupgrade.loadtest.crowd import PROCESSES, Crowd, begin, form, store_place
-from peerupgrade.loadtest.raises import one_raise
+from peerupgrade.lab.loadtest.crowd import PROCESSES, Crowd, begin, form, store_place
+from peerupgrade.lab.loadtest.raises import one_raise
 
 ABOUT = "one hour of continuous upgrades: growth of memory, files and tasks"
 LASTS = "1 h; --scale 0.1 takes 6 min"

@@ -15,14 +15,13 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from peerupgrade.compat.names import EXPORTS, export
+from peerupgrade.adapters.compat.names import EXPORTS, export
 
 if TYPE_CHECKING:
     from peerupgrade.api.client import Client
     from peerupgrade.core.explain.notifications import Notification
     from peerupgrade.core.model.checks import Check
     from peerupgrade.core.model.probing import Probing
-    from peerupgrade.data.collection import Collection, Record
     from peerupgrade.errors import (
         ConfigError,
         ConflictError,
@@ -41,6 +40,7 @@ if TYPE_CHECKING:
         UnknownMemberError,
         VersionError,
     )
+    from peerupgrade.runtime.collections.collection import Collection, Record
     from peerupgrade.runtime.node import Node
     from peerupgrade.runtime.program.hook_callbacks import StepContext
     from peerupgrade.runtime.program.peers import Peer
@@ -86,12 +86,12 @@ _HOMES = {
     "BuiltInSteps": "peerupgrade.runtime.program.turn_callbacks",
     "Check": "peerupgrade.core.model.checks",
     "Client": "peerupgrade.api.client",
-    "Collection": "peerupgrade.data.collection",
+    "Collection": "peerupgrade.runtime.collections.collection",
     "Node": "peerupgrade.runtime.node",
     "Notification": "peerupgrade.core.explain.notifications",
     "Peer": "peerupgrade.runtime.program.peers",
     "Probing": "peerupgrade.runtime.node",
-    "Record": "peerupgrade.data.collection",
+    "Record": "peerupgrade.runtime.collections.collection",
     "Settings": "peerupgrade.settings",
     "StepContext": "peerupgrade.runtime.program.hook_callbacks",
     "TurnContext": "peerupgrade.runtime.program.turn_callbacks",

@@ -12,9 +12,9 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import ClassVar, Self
 
-from peerupgrade.wording.described import Described
-from peerupgrade.wording.secrecy import masked
-from peerupgrade.wording.sentences import with_detail
+from peerupgrade.base.wording.described import Described
+from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.base.wording.sentences import with_detail
 
 
 class ExitCode(IntEnum):

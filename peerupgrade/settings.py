@@ -18,11 +18,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias
 
 from msgspec import Meta
 
-from peerupgrade.core.model import levels
-from peerupgrade.core.model.partitions import PARTITIONS_MAX
-from peerupgrade.errors import ConfigError
-from peerupgrade.reading import sources, texts
-from peerupgrade.reading.declarations import (
+from peerupgrade.base.reading import sources, texts
+from peerupgrade.base.reading.declarations import (
     PATH,
     Count,
     Seconds,
@@ -31,7 +28,10 @@ from peerupgrade.reading.declarations import (
     check_ordered,
     declarations,
 )
-from peerupgrade.reading.missing import check_none_missing
+from peerupgrade.base.reading.missing import check_none_missing
+from peerupgrade.core.model import levels
+from peerupgrade.core.model.partitions import PARTITIONS_MAX
+from peerupgrade.errors import ConfigError
 
 _NAME_BYTES_MAX = 128  # names are also used for directories
 _LOCK_SERVERS = (1, 3, 5)

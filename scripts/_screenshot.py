@@ -8,7 +8,7 @@ from PIL import Image
 from playwright.sync_api import sync_playwright
 
 from tests.api.fake_node import serving
-from tests.ui.recording import Replay, halfway, record_rollout
+from tests.api.ui.recording import Replay, halfway, record_rollout
 
 WIDTH, MARGIN, COLOURS = 1100, 16, 96
 

@@ -9,7 +9,7 @@ from hypothesis import settings
 
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.agent.program.signals import release_signals
-from peerupgrade.wording import secrecy
+from peerupgrade.base.wording import secrecy
 from tests.support.environment import allow_downloads, isolate
 from tests.support.leaks import leaked_since, open_sockets
 from tests.support.programs import program
@@ -33,7 +33,7 @@ settings.load_profile("behaviour")
 # Directories with files that take long. They run first, so that all workers end at the same time.
 _FIRST = (
     *("acceptance", "benchmarks", "api", "sim", "ui", "guide"),
-    *("contract", "testing", "typed", "data", "integrations", "agent"),
+    *("contract", "testing", "typed", "collections", "integrations", "agent"),
 )
 
 

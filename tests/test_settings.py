@@ -14,7 +14,7 @@ import pytest
 from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.probes.installed_version import read_installed
-from peerupgrade.reading.sources import host_name, variable_name
+from peerupgrade.base.reading.sources import host_name, variable_name
 from peerupgrade.settings import DECLARED, ignored_variables
 from peerupgrade.testing import rolling
 

@@ -22,14 +22,14 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+from peerupgrade.adapters.compat import first_format
 from peerupgrade.adapters.posix import IS_POSIX, keep_from_forks
 from peerupgrade.adapters.replacing import open_draft
-from peerupgrade.compat import first_format
+from peerupgrade.adapters.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import warn_once
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import ConfigError, DataError, DiskError
-from peerupgrade.reading import bounded
-from peerupgrade.reading.texts import warn_once
-from peerupgrade.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
 
 if IS_POSIX:
     import fcntl

@@ -36,15 +36,15 @@ from peerupgrade.adapters.addresses import (
 )
 from peerupgrade.adapters.advertising import follows_store, source_towards_store
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.ports import SendFault, Traffic
 from peerupgrade.adapters.posix import keep_from_forks
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.gossip_key import StoredKey
+from peerupgrade.adapters.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
+from peerupgrade.adapters.wire.packet_guards import SourceLimits
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.errors import ConfigError, FrameError, FrameFault
-from peerupgrade.ports import SendFault, Traffic
 from peerupgrade.settings import Settings
-from peerupgrade.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
-from peerupgrade.wire.packet_guards import SourceLimits
 
 _log = logging.getLogger(__name__)
 

@@ -18,11 +18,11 @@ from typing import TypeAlias
 
 from peerupgrade.adapters.posix import IS_POSIX
 from peerupgrade.adapters.replacing import copy_access
+from peerupgrade.adapters.wire.keyring import Key, Keyring
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import decode, entries
+from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
-from peerupgrade.reading.texts import decode, entries
-from peerupgrade.wire.keyring import Key, Keyring
-from peerupgrade.wording.secrecy import keep_secret
 
 if IS_POSIX:
     import fcntl

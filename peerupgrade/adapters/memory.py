@@ -1,7 +1,7 @@
 """In-process store, lock servers, pub/sub and disk, for tests and standalone nodes.
 
 Theory of operation: a `MemoryCluster` serves any number of nodes in one event loop. It follows the
-rules of the reference model, so it answers like Redis, and has methods that cause the faults of
+rules of `memory_store`, so it answers like Redis, and has methods that cause the faults of
 real servers.
 """
 
@@ -15,6 +15,9 @@ from itertools import islice
 from typing import Protocol, TypeAlias
 
 from peerupgrade.adapters.clock import unix_ms
+from peerupgrade.adapters.memory_store import execute
+from peerupgrade.adapters.memory_store.lock import execute_lock
+from peerupgrade.adapters.memory_store.state import LockState, StoreState, snapshot
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
@@ -29,9 +32,6 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.partitions import Place
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import UnavailableError
-from peerupgrade.reference_model.store import execute
-from peerupgrade.reference_model.store.lock import execute_lock
-from peerupgrade.reference_model.store.state import LockState, StoreState, snapshot
 
 Receive: TypeAlias = Callable[[Broadcast], None]
 

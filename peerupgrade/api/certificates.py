@@ -7,9 +7,9 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import variable
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
-from peerupgrade.reading.texts import variable
 
 _log = logging.getLogger(__name__)
 

@@ -18,7 +18,7 @@ from peerupgrade.api.declare import JSON, Endpoint
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.exchange import exchange
 from peerupgrade.api.structs.base import Error
-from peerupgrade.reading import bounded
+from peerupgrade.base.reading import bounded
 
 Q = TypeVar("Q")
 R = TypeVar("R")

@@ -24,10 +24,10 @@ from urllib.parse import urlsplit
 import msgspec
 
 from peerupgrade.adapters.addresses import network_namespace
+from peerupgrade.base.reading import bounded
 from peerupgrade.core.model.names import natural_key
 from peerupgrade.core.model.networks import may_be_same
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
 from peerupgrade.settings import is_loopback
 
 _SESSIONS = Path("/run/user")  # has a directory for each user with a session

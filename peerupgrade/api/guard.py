@@ -17,6 +17,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from peerupgrade.adapters.wire.packet_guards import SourceLimits
 from peerupgrade.api.declare import JSON
 from peerupgrade.api.structs.base import Error
 from peerupgrade.api.tokens import Scope, Token
@@ -29,7 +30,6 @@ from peerupgrade.errors import (
     VersionError,
 )
 from peerupgrade.settings import is_loopback
-from peerupgrade.wire.packet_guards import SourceLimits
 
 _log = logging.getLogger(__name__)
 

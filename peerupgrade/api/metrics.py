@@ -20,8 +20,11 @@ from prometheus_client.core import (
 from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import Metric
 
+from peerupgrade.adapters.ports import Traffic
 from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.old_names import METRIC_LABELS
+from peerupgrade.base.telemetry.measurements import Durations, Measurements
+from peerupgrade.base.wording.described import Described
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition
@@ -30,9 +33,6 @@ from peerupgrade.core.model.member import HealthState, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.progress import rollout_states
-from peerupgrade.ports import Traffic
-from peerupgrade.telemetry.measurements import Durations, Measurements
-from peerupgrade.wording.described import Described
 
 _Label = TypeVar("_Label", bound=str)
 

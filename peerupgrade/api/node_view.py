@@ -8,6 +8,8 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol
 
+from peerupgrade.adapters.ports import Traffic
+from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
@@ -19,8 +21,6 @@ from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.errors import ConfigError
-from peerupgrade.ports import Traffic
-from peerupgrade.telemetry.measurements import Measurements
 
 if TYPE_CHECKING:  # an embedded node imports this module, but loads these only for operators
     from peerupgrade.core.data.rehearsal import Rehearsal

@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from peerupgrade import ports
+from peerupgrade.adapters import ports
 from peerupgrade.api.member_states import MemberState
 from peerupgrade.api.node_view import ClusterReport, Finding
 from peerupgrade.api.structs import conversion, members, status, upgrade

@@ -14,9 +14,9 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from peerupgrade import ui
+from peerupgrade.adapters.compat.guide import with_old_headings
 from peerupgrade.adapters.threads import in_thread
-from peerupgrade.api import responses
+from peerupgrade.api import responses, ui
 from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
@@ -28,7 +28,6 @@ from peerupgrade.api.structs import conversion, members, requests, status, upgra
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
-from peerupgrade.compat.guide import with_old_headings
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.explain.rollout_timeline import latest_rollout

@@ -12,7 +12,8 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from peerupgrade import ui
+from peerupgrade.adapters.compat.guide import SECTIONS
+from peerupgrade.api import ui
 from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.declare import JSON, Endpoint, Stream
 from peerupgrade.api.endpoints import ENDPOINTS, Contract
@@ -24,7 +25,6 @@ from peerupgrade.api.routes import HANDLERS, Handlers
 from peerupgrade.api.structs.base import TEXT_MAX
 from peerupgrade.api.structs.status import Probe
 from peerupgrade.api.tokens import Token
-from peerupgrade.compat.guide import SECTIONS
 from peerupgrade.guide.html import CONTENT_SECURITY_POLICY
 from peerupgrade.settings import is_loopback, split_address
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from enum import Enum
 from hmac import compare_digest
 
+from peerupgrade.base.reading.texts import entries, plain, read_file
+from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.texts import entries, plain, read_file
-from peerupgrade.wording.secrecy import keep_secret
 
 
 class Scope(Enum):

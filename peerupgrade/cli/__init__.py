@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.posix import IS_POSIX, unsupported
 from peerupgrade.adapters.stdout import buffer_stdout
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
 from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
-from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
     from cyclopts import App, CycloptsError, Token
@@ -66,8 +66,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
     from cyclopts import CycloptsError
 
+    from peerupgrade.adapters.compat.names import option_warnings
     from peerupgrade.cli.commands import deprecation
-    from peerupgrade.compat.names import option_warnings
 
     for warning in filter(None, (deprecation(words), *option_warnings(words))):
         print(f"peerupgrade: {warning}", file=sys.stderr)
@@ -206,8 +206,8 @@ def _to_value(kind: Any, tokens: Sequence[Token]) -> Any:
     """
     from cyclopts import convert
 
+    from peerupgrade.base.reading.texts import variable
     from peerupgrade.cli.options.empty import check_not_empty
-    from peerupgrade.reading.texts import variable
 
     for token in tokens:
         if token.source == "cli":

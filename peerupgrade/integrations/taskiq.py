@@ -33,6 +33,7 @@ from taskiq import (
     TaskiqScheduler,
 )
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.integrations.backlog import (
     KEY,
     VERSION,
@@ -45,7 +46,6 @@ from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_st
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node
-from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
     from taskiq.kicker import AsyncKicker

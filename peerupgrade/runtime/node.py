@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from msgspec.structs import replace
 
+from peerupgrade.adapters.compat.node import OldNode, old_arguments
 from peerupgrade.adapters.exit_status import is_failure
-from peerupgrade.compat.node import OldNode, old_arguments
+from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
 from peerupgrade.core.membership.serving import (
@@ -31,8 +32,8 @@ from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
-from peerupgrade.data.collection import Collection
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.internals import Internals
 from peerupgrade.runtime.life.data_access import data_access
 from peerupgrade.runtime.life.declaration import Declaration
@@ -50,7 +51,6 @@ from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
 from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings, check_name
-from peerupgrade.wording.secrecy import keep_secret
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.life.standalone import Standalone

@@ -14,10 +14,10 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
 
+from peerupgrade.base.reading.footprint import read_footprint
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, NotFoundError, VersionError
-from peerupgrade.reading.footprint import read_footprint
 from peerupgrade.testing.revisions import assigned, unlabelled
 
 _CALLS = ("is_active", "on_acting", "before", "migration", "format")

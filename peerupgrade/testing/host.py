@@ -17,12 +17,12 @@ from itertools import count
 from multiprocessing.connection import Connection
 from typing import Any
 
+from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Request
-from peerupgrade.reference_model.store.state import StoreState
 from peerupgrade.testing.local_cluster import Cluster
 from peerupgrade.testing.memory import MemoryDisk, Receive
 from peerupgrade.testing.programs import of_rolling

@@ -14,6 +14,7 @@ from peerupgrade.adapters.memory import (
     Receive,
     Server,
 )
+from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
     Subscribed,
@@ -21,7 +22,6 @@ from peerupgrade.core.messages.broadcasts import (
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Failed, Reply
 from peerupgrade.core.messages.requests import Request
-from peerupgrade.reference_model.store.state import StoreState
 
 __all__ = [
     "MemoryBus",

@@ -22,11 +22,11 @@ from time import monotonic  # bound now, because tests may replace the clocks of
 from types import FrameType
 from typing import Any
 
+from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons import cluster_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.reference_model.store.state import StoreState
 from peerupgrade.runtime.life import conditions
 from peerupgrade.runtime.node import Node
 from peerupgrade.testing.memory import MemoryCluster

@@ -11,6 +11,7 @@ from functools import partial
 from random import Random
 from typing import Any, TypeAlias
 
+from peerupgrade.base.reading.declarations import check_ordered
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.errors import (
@@ -21,12 +22,11 @@ from peerupgrade.errors import (
     SuspendedError,
     UnavailableError,
 )
-from peerupgrade.reading.declarations import check_ordered
-from peerupgrade.sim.shrink import shortest_failure
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
 from peerupgrade.testing.local_cluster import Cluster
 from peerupgrade.testing.programs import of_rolling
 from peerupgrade.testing.reach import NotReachedError, Reach
+from peerupgrade.testing.shrink import shortest_failure
 from peerupgrade.testing.standstill import StandstillError
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
 

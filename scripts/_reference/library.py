@@ -50,7 +50,7 @@ _RETURNED = {
         "peerupgrade.core.explain.node_status:NodeStatus",
         "peerupgrade.runtime.operators.operations:Operations",
     ),
-    "Collection": ("peerupgrade.data.collection:WriteBatch",),
+    "Collection": ("peerupgrade.runtime.collections.collection:WriteBatch",),
 }
 _NOT_CREATED_BY_USERS = {
     *("Collection", "Record", "StepContext", "TurnContext", "Notification", "BuiltInSteps"),
@@ -120,7 +120,9 @@ def _members(kind: type) -> Iterator[tuple[str, Any]]:
         is_public = not name.startswith("_") and f"{kind.__name__}.{name}" not in _INTERNAL
         if is_public and inspect.isfunction(function):
             module = function.__module__
-            if module.startswith("peerupgrade.") and not module.startswith("peerupgrade.compat"):
+            if module.startswith("peerupgrade.") and not module.startswith(
+                "peerupgrade.adapters.compat"
+            ):
                 yield name, member
 
 

@@ -17,6 +17,9 @@ from peerupgrade import errors
 from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.openapi import document
+from peerupgrade.base.reading.declarations import Declaration, expected
+from peerupgrade.base.reading.sources import variable_name
+from peerupgrade.base.wording.described import Described
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
 from peerupgrade.cli.options.strategy import option_name
@@ -26,10 +29,7 @@ from peerupgrade.core.model.rollout_options import OPTIONS
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
-from peerupgrade.reading.declarations import Declaration, expected
-from peerupgrade.reading.sources import variable_name
-from peerupgrade.sim.checks.coverage import INVARIANTS
-from peerupgrade.wording.described import Described
+from peerupgrade.lab.sim.checks.coverage import INVARIANTS
 from scripts._reference.library import library
 
 _TABLE = re.compile(r"(<!-- table: (\S+) -->\n).*?(<!-- end -->\n)", re.DOTALL)

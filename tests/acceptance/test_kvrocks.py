@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.data.conftest import Cluster, register_1, register_2
+from tests.runtime.collections.conftest import Cluster, register_1, register_2
 from tests.support.programs import program
 from tests.support.waiting import wait_until
 

@@ -16,9 +16,9 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.cli import main
 from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
-from peerupgrade.loadtest import report
-from peerupgrade.loadtest.crowd import StorePlace
-from peerupgrade.loadtest.run import LoadTestResult
+from peerupgrade.lab.loadtest import report
+from peerupgrade.lab.loadtest.crowd import StorePlace
+from peerupgrade.lab.loadtest.run import LoadTestResult
 from tests.support.waiting import wait_until
 
 

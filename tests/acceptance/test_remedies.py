@@ -25,7 +25,7 @@ from peerupgrade.core.reasons import every_code
 from peerupgrade.runtime.node import internals_of
 from tests.acceptance.walk import WALKED, walks
 from tests.core.builders import member, record, snapshot
-from tests.data.conftest import register_1, register_2
+from tests.runtime.collections.conftest import register_1, register_2
 from tests.support.operator_client import operator_client, url_without
 from tests.support.values import replace
 

@@ -14,8 +14,8 @@ from redis.asyncio import Redis
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.keyring import Key, Keyring
 from peerupgrade.api.certificates import client_context
-from peerupgrade.wire.keyring import Key, Keyring
 from tests.support.certificates import write_certificate
 from tests.support.waiting import eventually, until
 

@@ -16,7 +16,7 @@ from tests.adapters.topologies import (
     watched_with_a_replica,
 )
 from tests.adapters.topologies import cluster as redis_cluster
-from tests.data.conftest import register_2
+from tests.runtime.collections.conftest import register_2
 from tests.support.servers import on_every_server
 
 pytestmark = pytest.mark.asyncio

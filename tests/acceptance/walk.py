@@ -3,7 +3,7 @@
 import shlex
 
 from peerupgrade.errors import ExitCode
-from tests.data.conftest import Cluster
+from tests.runtime.collections.conftest import Cluster
 
 WALKED = set()
 

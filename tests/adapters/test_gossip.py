@@ -14,14 +14,24 @@ from peerupgrade.adapters import gossip as module
 from peerupgrade.adapters.addresses import resolve
 from peerupgrade.adapters.gossip import STREAMS_MAX, GossipLink, gossip_link
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.ports import SendFault
+from peerupgrade.adapters.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
+from peerupgrade.adapters.wire.keyring import Key, Keyring
 from peerupgrade.errors import ConfigError, FrameFault
-from peerupgrade.ports import SendFault
 from peerupgrade.settings import Settings
-from peerupgrade.wire.frames import DATAGRAM_BYTES_MAX, STREAM_BYTES_MAX, Frames
-from peerupgrade.wire.keyring import Key, Keyring
+from tests.adapters.wire.packets import (
+    ACK,
+    KEY,
+    KEYRING,
+    OTHER_KEY,
+    PACKETS,
+    PING,
+    SPREAD,
+    TABLE,
+    many,
+)
 from tests.support.values import replace
 from tests.support.waiting import until
-from tests.wire.packets import ACK, KEY, KEYRING, OTHER_KEY, PACKETS, PING, SPREAD, TABLE, many
 
 pytestmark = pytest.mark.asyncio
 LARGE = replace(TABLE, heartbeats=many(2000))

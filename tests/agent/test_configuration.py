@@ -14,8 +14,8 @@ from peerupgrade import settings
 from peerupgrade.agent.config.configuration import DECLARED, read_configuration, warnings
 from peerupgrade.agent.config.settings import DECLARED as OF_AGENT
 from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.base.reading import texts
 from peerupgrade.errors import ConfigError, ExitCode
-from peerupgrade.reading import texts
 from peerupgrade.settings import Settings
 
 REQUIRED = ("--name", "n1", "--installed", "1.0")

@@ -5,13 +5,13 @@ from contextlib import suppress
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.agent.upgrading.hook_commands import ROLLBACK_IS_SAFE, HookCommand
 from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.messages.requests import SaveHook
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ProgramError, UnavailableError
-from peerupgrade.reference_model.store import StoreState, execute
 from peerupgrade.runtime.program.hook_callbacks import Hooks
 from tests.core.builders import V, record
 from tests.support.waiting import until

@@ -9,7 +9,7 @@ from peerupgrade.agent.commands.command_runs import StepPrograms
 from peerupgrade.agent.output import output_log, program_output
 from peerupgrade.agent.output.output_log import OutputLog
 from peerupgrade.agent.output.program_output import Lines
-from peerupgrade.wording.secrecy import keep_secret
+from peerupgrade.base.wording.secrecy import keep_secret
 from tests.support.waiting import until
 
 

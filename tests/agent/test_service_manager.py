@@ -1,4 +1,4 @@
-"""What the agent reports to systemd; `tests/deploy` tries it with a real one."""
+"""What the agent reports to systemd; `tests/guide/templates` tries it with a real one."""
 
 import asyncio
 import os

@@ -5,9 +5,11 @@ import contextlib
 import threading
 from collections import Counter
 
+from peerupgrade.adapters.ports import SendFault, Traffic
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.tokens import Scope, Token
+from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting
@@ -24,8 +26,6 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons import member_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.errors import FrameFault, UnknownMemberError
-from peerupgrade.ports import SendFault, Traffic
-from peerupgrade.telemetry.measurements import Measurements
 from tests.support.values import replace
 
 V1, V2 = parse_version("1.0"), parse_version("2.0")

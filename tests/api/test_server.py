@@ -9,9 +9,9 @@ from aiohttp.test_utils import TestClient, TestServer
 from fake_node import FakeNode, tokens
 from http_calls import BEARER, COMMANDS, PUBLIC, QUESTIONS, asking, call
 
+from peerupgrade.adapters.compat.guide import SECTIONS
 from peerupgrade.api.listener import check_listen
 from peerupgrade.api.server import HttpServer, make_app
-from peerupgrade.compat.guide import SECTIONS
 from peerupgrade.errors import ConfigError, RefusedError, UnavailableError
 
 pytestmark = pytest.mark.asyncio

@@ -26,7 +26,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
-from peerupgrade.reference_model.invariants import (
+from peerupgrade.lab.invariants import (
     OperatingNode,
     acting_not_above_installed,
     mutually_understood,

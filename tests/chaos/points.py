@@ -10,12 +10,12 @@ from contextlib import asynccontextmanager
 
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed
-from peerupgrade.data.formats import Formats
+from peerupgrade.lab.sim import crashpoints
+from peerupgrade.lab.sim.crashpoints import lock_deed, stored_deed
 from peerupgrade.runtime import node as runtime_node
+from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.life import run as node_run
 from peerupgrade.runtime.program import application
-from peerupgrade.sim import crashpoints
-from peerupgrade.sim.crashpoints import lock_deed, stored_deed
 from tests.support.values import replace
 
 # A chaos run never lowers the acting version. An older release of peerupgrade takes part, so the

@@ -3,11 +3,11 @@
 import pytest
 
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.keyring import Key
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.cli.options.strategy import ChosenStrategy
 from peerupgrade.cli.run.init import init
 from peerupgrade.errors import ConfigError
-from peerupgrade.wire.keyring import Key
 
 
 @pytest.mark.parametrize("text", ["\U0001f680 \U00020bb7", 'a"\\n\n\t\x7f', "a\xa0b\ufeff\u2028"])

@@ -9,10 +9,10 @@ import sys
 import pytest
 
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.keyring import Key
 from peerupgrade.cli import main
 from peerupgrade.errors import ConfigError, ExitCode
-from peerupgrade.wire.keyring import Key
-from tests.wire.packets import KEY, OTHER_KEY
+from tests.adapters.wire.packets import KEY, OTHER_KEY
 
 
 @pytest.fixture

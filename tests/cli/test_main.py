@@ -17,11 +17,11 @@ from fake_node import FakeNode, serving
 
 import peerupgrade
 from peerupgrade.api.discovery import directory_of_nodes, publish
+from peerupgrade.cli.fleet.clusters import FleetCluster
 from peerupgrade.cli.options.duration import to_duration
 from peerupgrade.cli.options.target import Target, connect
 from peerupgrade.cli.terminal.values import span
 from peerupgrade.errors import ExitCode, RefusedError, UnavailableError
-from peerupgrade.fleet.clusters import FleetCluster
 from tests.support.values import replace
 
 # --- errors ---------------------------------------------------------------------------------------

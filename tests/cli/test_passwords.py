@@ -6,8 +6,8 @@ import traceback
 import pytest
 
 from peerupgrade.adapters.redis.url import parse_store_url
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.errors import ConfigError
-from peerupgrade.wording.secrecy import masked
 
 SIGNS = [*"[]/?#@:,% \"'<>&=$\\", "\N{FULLWIDTH SOLIDUS}", "://"]
 PASSWORDS = [f"Zq1{first}Zq2{second}Zq3" for first in SIGNS for second in SIGNS]

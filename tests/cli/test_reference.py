@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.keyring import Key, Keyring
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
 from peerupgrade.cli.look_up.man import page
 from peerupgrade.errors import ExitCode
-from peerupgrade.wire.keyring import Key, Keyring
 from tests.support.command_line import ARGUMENTS
 
 COMMANDS = [command for commands in GROUPS.values() for command in commands]
@@ -95,7 +95,7 @@ def test_a_template_is_printed_by_its_name(run):
     assert (code, "kubernetes.yaml" in out.splitlines()) == (ExitCode.OK, True)
     assert (
         run("template", "Dockerfile")[1]
-        == (files("peerupgrade") / "deploy" / "Dockerfile").read_text()
+        == (files("peerupgrade") / "guide" / "templates" / "Dockerfile").read_text()
     )
     assert run("template", "x")[0] == ExitCode.NOT_FOUND
 

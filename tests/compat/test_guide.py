@@ -6,9 +6,9 @@ import zipfile
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
+from peerupgrade.adapters.compat.guide import SECTIONS
 from peerupgrade.api.server import make_app
 from peerupgrade.cli.look_up.guide import guide
-from peerupgrade.compat.guide import SECTIONS
 from peerupgrade.errors import NotFoundError
 from peerupgrade.guide import heading_id, page, section, topics
 from tests.support.releases import DIRECTORY

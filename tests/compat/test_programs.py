@@ -7,8 +7,8 @@ import pytest
 import pytest_asyncio
 
 import peerupgrade
+from peerupgrade.adapters.compat.names import step_method
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.compat.names import step_method
 from peerupgrade.runtime.program.turn_callbacks import with_timeout
 
 

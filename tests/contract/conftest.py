@@ -52,6 +52,6 @@ def name():
 
 @pytest_asyncio.fixture
 async def stage(place, name):
-    """An empty store whose answers are compared with those of `reference_model.store`."""
+    """An empty store whose answers are compared with those of `adapters.memory_store`."""
     async with staged(place, name) as stage:
         yield stage

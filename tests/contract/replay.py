@@ -9,13 +9,13 @@ Only the clock and the server's identity are replaced, by a few lines in front o
 
 from dataclasses import dataclass
 
+from peerupgrade.adapters.memory_store import StoreState, snapshot
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.replies import SeedsFound, Share
-from peerupgrade.reference_model.store import StoreState, snapshot
-from peerupgrade.sim import redis_servers
-from peerupgrade.sim.seed_plan import draw_plan
-from peerupgrade.sim.seed_run import run_seed
+from peerupgrade.lab.sim import redis_servers
+from peerupgrade.lab.sim.seed_plan import draw_plan
+from peerupgrade.lab.sim.seed_run import run_seed
 from tests.contract.stage import _for_a
 from tests.support.shims import shim_scripts
 from tests.support.values import replace

@@ -1,4 +1,4 @@
-"""A store that is compared with `reference_model.store`, and the requests that tests send to it.
+"""A store that is compared with `adapters.memory_store`, and the requests that tests send to it.
 
 `Stage` does each request twice, on what is tested and on a plain `StoreState`, and compares the
 answers, the whole states, the histories and what was published. So a test only has to lead to the
@@ -14,6 +14,7 @@ from types import SimpleNamespace
 
 from msgspec import structs
 
+from peerupgrade.adapters.memory_store import StoreState, execute, execute_lock
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
@@ -44,7 +45,6 @@ from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.model.versions import Version
-from peerupgrade.reference_model.store import StoreState, execute, execute_lock
 from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
 from tests.support.shims import IS_ANONYMOUS

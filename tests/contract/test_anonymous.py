@@ -7,13 +7,13 @@ import itertools
 import pytest
 import pytest_asyncio
 
+from peerupgrade.adapters.memory_store.ledger import RECEIPTS_MAX, Ledger
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.core.messages.replies import Admitted, Done, Mismatch, Unverified
 from peerupgrade.core.messages.requests import Origin, Put, ReadRecord, Scan, SetHold, Write
 from peerupgrade.core.model.receipts import Receipt, is_anonymous
 from peerupgrade.errors import ConfigError
-from peerupgrade.reference_model.store.ledger import RECEIPTS_MAX, Ledger
 from peerupgrade.runtime.operators.store_offers import check_offers
 from tests.contract.conftest import SERVERS, server_id
 from tests.contract.stage import Listener, admit

@@ -10,13 +10,13 @@ import pytest
 
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.core.messages.broadcasts import LockReleased, MasterHeartbeat, Subscribed
 from peerupgrade.core.messages.requests import Init
 from peerupgrade.errors import UnavailableError
-from peerupgrade.reference_model.store import StoreState
 from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
 from tests.support.server import answering

@@ -1,4 +1,4 @@
-"""Shared data: Redis, Valkey and memory answer and keep records as the reference model does."""
+"""Shared data: Redis, Valkey and memory answer and keep records as `memory_store` does."""
 
 import asyncio
 import itertools
@@ -8,6 +8,7 @@ import pytest_asyncio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from peerupgrade.adapters.memory_store import converting
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import (
     Attached,
@@ -49,7 +50,6 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import Downgrade, Probation
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
-from peerupgrade.reference_model.store import converting
 from tests.contract import stage as base
 from tests.contract import test_store_sequences as sequences
 from tests.contract.stage import HOUR_MS, MemorySide, admit, commit, formed, told

@@ -1,4 +1,4 @@
-"""The application's own steps: Redis, Valkey and memory answer as `reference_model.store` says."""
+"""The application's own steps: Redis, Valkey and memory answer as `adapters.memory_store` says."""
 
 import pytest
 import pytest_asyncio

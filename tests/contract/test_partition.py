@@ -1,4 +1,4 @@
-"""The fence of a partition: the scripts answer as `reference_model.store` says."""
+"""The fence of a partition: the scripts answer as `adapters.memory_store` says."""
 
 from contextlib import aclosing
 
@@ -6,6 +6,7 @@ import pytest
 import pytest_asyncio
 
 from peerupgrade.adapters.clock import unix_ms
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.servers import Servers
@@ -48,7 +49,6 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.model.record import ClusterRecord, Downgrade, Repartition
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.contract.conftest import SERVERS, server_id
 from tests.contract.stage import count_stamps
 from tests.support.operator_client import operator_client

@@ -1,9 +1,10 @@
-"""The lock, claims and commits: every store answers as `reference_model.store` says."""
+"""The lock, claims and commits: every store answers as `adapters.memory_store` says."""
 
 import asyncio
 
 import pytest
 
+from peerupgrade.adapters.wire import record_changes
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, ReleaseLock
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced, Refused, Unverified
@@ -18,7 +19,6 @@ from peerupgrade.core.model.record import (
 from peerupgrade.core.model.rollout import Turn
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.wire import record_changes
 from tests.contract.stage import (
     HOUR_MS,
     ROLLOUT,

@@ -1,4 +1,4 @@
-"""Joining, reporting and leaving: every store answers as `reference_model.store` says."""
+"""Joining, reporting and leaving: every store answers as `adapters.memory_store` says."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Slots, rollouts, downgrades and holds: every store answers as `reference_model.store` says."""
+"""Slots, rollouts, downgrades and holds: every store answers as `adapters.memory_store` says."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Any sequence of requests: every store answers as `reference_model.store` says."""
+"""Any sequence of requests: every store answers as `adapters.memory_store` says."""
 
 import asyncio
 import itertools

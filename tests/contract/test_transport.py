@@ -7,9 +7,9 @@ import pytest
 import pytest_asyncio
 
 from peerupgrade.adapters.gossip import GossipLink
-from peerupgrade.ports import SendFault
+from peerupgrade.adapters.ports import SendFault
+from tests.adapters.wire.packets import ACK, PACKETS, TABLE, many
 from tests.support.values import replace
-from tests.wire.packets import ACK, PACKETS, TABLE, many
 
 pytestmark = pytest.mark.asyncio
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store.state import ROUTINE_MAX
 from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import Admitted, Attached, Done, Refused
@@ -9,7 +10,6 @@ from peerupgrade.core.messages.requests import Claim, Exclude, Init, Leave, Read
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.model.schemes import last_listed
-from peerupgrade.reference_model.store.state import ROUTINE_MAX
 from tests.contract.stage import (
     HOUR_MS,
     ROLLOUT,

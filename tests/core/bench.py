@@ -3,6 +3,7 @@
 from itertools import count
 from random import Random
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.broadcasts import MemberChanged, Subscribed
 from peerupgrade.core.messages.effects import (
@@ -22,7 +23,6 @@ from peerupgrade.core.messages.inputs import (
     Switched,
 )
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V
 
 _seeds = count()

@@ -1,8 +1,8 @@
 """Starting points for the tests of membership."""
 
+from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.broadcasts import RecordChanged
-from peerupgrade.reference_model.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record
 from tests.support.values import replace

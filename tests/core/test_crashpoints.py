@@ -6,7 +6,7 @@ from peerupgrade.core.messages import effects, requests
 from peerupgrade.core.messages.effects import CallLock, CallStore, Requester
 from peerupgrade.core.messages.locks import AcquireLock
 from peerupgrade.core.messages.requests import Commit
-from peerupgrade.sim.crashpoints import CRASH_POINTS, DEEDS, deed
+from peerupgrade.lab.sim.crashpoints import CRASH_POINTS, DEEDS, deed
 from tests.core.builders import record
 from tests.support.values import field_names
 

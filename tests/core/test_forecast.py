@@ -7,6 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from peerupgrade.adapters.memory_store.slots import return_slot, take_slot
+from peerupgrade.adapters.memory_store.state import StoreState, Transaction
+from peerupgrade.adapters.memory_store.state import snapshot as snapshot_of
 from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import TakeSlot
 from peerupgrade.core.model.member import MembershipState, Slot
@@ -27,9 +30,6 @@ from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms, soaks_until_ms
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.reference_model.store.slots import return_slot, take_slot
-from peerupgrade.reference_model.store.state import StoreState, Transaction
-from peerupgrade.reference_model.store.state import snapshot as snapshot_of
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

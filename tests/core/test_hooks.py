@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.data.progress import due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks, StopHooks
 from peerupgrade.core.messages.replies import Done, View
@@ -15,7 +16,6 @@ from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.raising.downgrade import obstacles
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, read, requested
 from tests.support.values import replace

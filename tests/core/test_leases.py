@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms, next_exclusion
@@ -11,7 +12,6 @@ from peerupgrade.core.messages.requests import Exclude, ReadSnapshot
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, requested
 from tests.support.values import replace

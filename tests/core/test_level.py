@@ -5,6 +5,7 @@ Tests peerupgrade.core.raising.level and what nodes do about it.
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.core.messages.broadcasts import RecordChanged
 from peerupgrade.core.messages.effects import SetTimer, Timer
 from peerupgrade.core.messages.inputs import BroadcastReceived, PersistFailed, TimerFired
@@ -19,7 +20,6 @@ from peerupgrade.core.raising.freezes import AddFreeze
 from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.rollout.commands import ChangeRollout, StartRollout, apply_command
 from peerupgrade.errors import RefusedError
-from peerupgrade.reference_model.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace

@@ -2,6 +2,8 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState
+from peerupgrade.adapters.wire.frames import Frames
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.knowledge import NodeState
@@ -35,8 +37,6 @@ from peerupgrade.core.messages.requests import Admit, Attach, Exclude, Leave
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import Probation
-from peerupgrade.reference_model.store import StoreState
-from peerupgrade.wire.frames import Frames
 from tests.core.bench import Bench
 from tests.core.builders import V, report_of
 from tests.core.members import commit, formed, operating

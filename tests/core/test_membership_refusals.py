@@ -1,5 +1,6 @@
 """Requests of nodes and masters that the store refuses."""
 
+from peerupgrade.adapters.memory_store import LockState, StoreState
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.broadcasts import StoreUnverified, Subscribed
@@ -9,7 +10,6 @@ from peerupgrade.core.messages.replies import Conflict, Fenced, NotMember, Refus
 from peerupgrade.core.messages.requests import Admit, Claim, Commit, Exclude, SetHold
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.reference_model.store import LockState, StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, record, report_of
 from tests.core.members import commit, formed, operating

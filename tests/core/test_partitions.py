@@ -1,7 +1,8 @@
-"""Shared data on several servers, each of which follows the rules of the reference model."""
+"""Shared data on several servers, each of which follows the rules of `memory_store`."""
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.data.partition_requests import execute_dialogue
 from peerupgrade.core.messages.replies import Done, Failed, Resolved, SnapshotRead, Stale, Written
 from peerupgrade.core.messages.requests import (
@@ -21,7 +22,6 @@ from peerupgrade.core.model.record import Downgrade, Repartition
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, conversion_blockers, forming_blockers
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record, snapshot
 from tests.support.values import replace
 

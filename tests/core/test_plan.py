@@ -4,6 +4,8 @@ import sys
 
 import pytest
 
+from peerupgrade.adapters.memory_store.admission import admit
+from peerupgrade.adapters.memory_store.state import StoreState, Transaction
 from peerupgrade.core.admission import Admission, decide_admission
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
@@ -27,8 +29,6 @@ from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons import node_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.reference_model.store.admission import admit
-from peerupgrade.reference_model.store.state import StoreState, Transaction
 from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace
 

@@ -1,5 +1,6 @@
 """Changes that were reverted before they became active (R60)."""
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.switching import incompatibility
 from peerupgrade.core.messages.requests import Admit
@@ -7,7 +8,6 @@ from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.reverts import record_for
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import member, snapshot
 
 BASE, CENTS, TAGS = "list\n", "list\ncents\n", "list\ntags\n"

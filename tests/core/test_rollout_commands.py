@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.replies import Conflict, Done
 from peerupgrade.core.model.holds import Hold
@@ -27,7 +28,6 @@ from peerupgrade.core.rollout.commands import (
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, next_member, record, snapshot
 from tests.core.rollouts import (
     NOW_MS,

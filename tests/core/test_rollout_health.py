@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
@@ -17,8 +18,7 @@ from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipN
 from peerupgrade.core.rollout.members import pending_members
 from peerupgrade.core.rollout.slots import slot_request
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.reference_model.invariants import no_raise_while_rollout_holds
-from peerupgrade.reference_model.store import StoreState, execute
+from peerupgrade.lab.invariants import no_raise_while_rollout_holds
 from tests.core.builders import V, are_down, member, next_member, record
 from tests.core.rollouts import (
     BY,

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peerupgrade.wording import secrecy
-from peerupgrade.wording.secrecy import keep_secret, masked
+from peerupgrade.base.wording import secrecy
+from peerupgrade.base.wording.secrecy import keep_secret, masked
 
 
 @pytest.fixture(autouse=True)

@@ -2,11 +2,11 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.messages.replies import Conflict, Done, Refused
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.refusals import refusal_error
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record
 from tests.support.values import replace
 

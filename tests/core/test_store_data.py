@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.messages.replies import (
     Audited,
     NoShare,
@@ -11,7 +12,6 @@ from peerupgrade.core.messages.replies import (
     Written,
 )
 from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Origin, Put, Write
-from peerupgrade.reference_model.store import StoreState, execute
 from tests.core.builders import V, member, record
 from tests.support.values import replace
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import CallStore, Emit, Persist, SetTimer, Switch, Timer
@@ -17,7 +18,6 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.messages.requests import Exclude, Leave, ReadRecord
 from peerupgrade.core.model.events import EventName
-from peerupgrade.reference_model.store import StoreState
 from tests.core.bench import Bench
 from tests.core.builders import V, member, record
 

@@ -73,7 +73,7 @@ ELSEWHERE = (
     "./scripts/trials",
     "./scripts/servers",
     "pip install .",  # scripts/pythons
-    "useradd",  # tests/deploy/test_systemd.py
+    "useradd",  # tests/guide/templates/test_systemd.py
     "systemctl kill",  # tests/acceptance/test_supervised.py
     "--prepare-only",  # tests/examples/test_nginx_recipe.py
 )

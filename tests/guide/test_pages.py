@@ -12,10 +12,10 @@ from markdown_it import MarkdownIt
 
 import peerupgrade
 import peerupgrade.testing
-from peerupgrade.compat.names import EXPORTS
+from peerupgrade.adapters.compat.names import EXPORTS
 from peerupgrade.guide import contents, heading_id, page, topics
 from peerupgrade.guide.html import html_page
-from peerupgrade.sim.checks.coverage import INVARIANTS
+from peerupgrade.lab.sim.checks.coverage import INVARIANTS
 from scripts._reference.command_list import index
 from scripts._reference.library import IMPORTED
 from scripts._reference.tables import TABLES, with_tables

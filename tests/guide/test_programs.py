@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from peerupgrade.agent.config.configuration import read_configuration
-from peerupgrade.fleet.clusters import read_fleet
-from peerupgrade.upgradetest.plan import read_plan
+from peerupgrade.cli.fleet.clusters import read_fleet
+from peerupgrade.testing.upgradetest.plan import read_plan
 from tests.guide.blocks import PAGES, blocks
 
 PROGRAMS = {

@@ -34,7 +34,7 @@ _CHANGES = {
             f" self.record is not None and self.record.level >= {_NEXT})"
         )
     },
-    "wire/packets.py": {
+    "adapters/wire/packets.py": {
         "layout.kind + ": '(bytes([6]) if getattr(packet, "is_short", 0) else layout.kind) + ',
         "_BY_TYPE = ": "_BY_KIND[6] = _BY_KIND[3]\n_BY_TYPE = ",
     },

@@ -17,6 +17,8 @@ from peerupgrade.api.metrics import MetricName
 from peerupgrade.api.old_names import METRIC_LABELS, encode
 from peerupgrade.api.openapi import _subclasses, document
 from peerupgrade.api.structs.base import Response
+from peerupgrade.base.reading.declarations import expected
+from peerupgrade.base.reading.sources import _OTHER_VARIABLES
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
 from peerupgrade.core.messages.packets import Condition
@@ -30,8 +32,6 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
 from peerupgrade.errors import ExitCode
-from peerupgrade.reading.declarations import expected
-from peerupgrade.reading.sources import _OTHER_VARIABLES
 from scripts._reference.tables import _response, _type
 from tests.support.formats import released_name
 

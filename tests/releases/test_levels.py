@@ -15,13 +15,13 @@ import pytest
 from msgspec import Struct
 
 from peerupgrade.agent.config.configuration import DECLARED
+from peerupgrade.base.reading.declarations import declarations
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
-from peerupgrade.reading.declarations import declarations
 from tests.releases.test_formats import WITH_FORMATS
 from tests.releases.written import filled
 

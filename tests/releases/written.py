@@ -11,7 +11,11 @@ from typing import Union, get_args, get_origin, get_type_hints
 
 from msgspec.structs import replace
 
-from peerupgrade import wire
+from peerupgrade.adapters import wire
+from peerupgrade.adapters.wire.fields import _to_fields
+from peerupgrade.adapters.wire.frames import Frames
+from peerupgrade.adapters.wire.keyring import Keyring
+from peerupgrade.adapters.wire.packets import packet_to_bytes
 from peerupgrade.core.messages import broadcasts, packets
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.hooks import HookState
@@ -19,10 +23,6 @@ from peerupgrade.core.model.member import Member, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
-from peerupgrade.wire.fields import _to_fields
-from peerupgrade.wire.frames import Frames
-from peerupgrade.wire.keyring import Keyring
-from peerupgrade.wire.packets import packet_to_bytes
 from tests.support.formats import KEYS, read_all
 
 _KINDS = {  # of the messages, as the scripts in the store write them

@@ -13,7 +13,7 @@ from peerupgrade import Probing
 from peerupgrade.adapters.redis.connect import Access
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.adapters.threads import running_loop
-from peerupgrade.boundary import boundary
+from peerupgrade.base.boundary import boundary
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.hook_thread import HookThread
 from tests.support.waiting import WAIT_S

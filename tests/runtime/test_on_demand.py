@@ -16,7 +16,7 @@ import asyncio, json, pathlib, shutil, sys, urllib.request
 import peerupgrade, peerupgrade.integrations.asgi
 
 LATE = ("aiohttp", "peerupgrade.api.server", "peerupgrade.core.planning", "peerupgrade.guide",
-        "peerupgrade.runtime.operators.operations", "peerupgrade.ui")
+        "peerupgrade.runtime.operators.operations", "peerupgrade.api.ui")
 home, event, installs = sys.argv[1:]
 
 class Slow:

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from peerupgrade.telemetry.tracing import past_span, span, trace_variables
+from peerupgrade.base.telemetry.tracing import past_span, span, trace_variables
 
 
 @pytest.fixture
@@ -65,7 +65,7 @@ def test_a_process_without_opentelemetry_does_not_import_it():
     code = """
 import sys
 from peerupgrade.runtime.node import Node
-from peerupgrade.telemetry.tracing import past_span, span, trace_variables
+from peerupgrade.base.telemetry.tracing import past_span, span, trace_variables
 with span("step"):
     assert trace_variables() == {}
 past_span("raise", 1, 1)

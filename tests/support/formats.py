@@ -11,10 +11,17 @@ from base64 import b64decode
 
 import msgspec
 
-from peerupgrade import wire
-from peerupgrade.wire.frames import Frames
-from peerupgrade.wire.keyring import Key, Keyring
-from peerupgrade.wire.packets import packet_from_bytes
+try:
+    from peerupgrade.adapters import wire
+    from peerupgrade.adapters.wire.frames import Frames
+    from peerupgrade.adapters.wire.keyring import Key, Keyring
+    from peerupgrade.adapters.wire.packets import packet_from_bytes
+except ImportError:  # up to 0.2.0.dev3
+    from peerupgrade.wire.frames import Frames
+    from peerupgrade.wire.keyring import Key, Keyring
+    from peerupgrade.wire.packets import packet_from_bytes
+
+    from peerupgrade import wire
 
 KEYS = [Key(bytes(range(number, number + 32))) for number in (1, 2)]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.support.programs import program
 
-CHART = Path(__file__).parents[2] / "peerupgrade" / "deploy" / "chart"
+CHART = Path(__file__).parents[2] / "peerupgrade" / "guide" / "templates" / "chart"
 _KIND = re.compile(r"^kind: (\w+)", re.MULTILINE)
 
 

@@ -12,7 +12,7 @@ from uuid import uuid4
 import yaml
 from aiohttp import web
 
-MANIFEST = Path(__file__).parents[2] / "peerupgrade" / "deploy" / "kubernetes.yaml"
+MANIFEST = Path(__file__).parents[2] / "peerupgrade" / "guide" / "templates" / "kubernetes.yaml"
 PODS = "/api/v1/namespaces/default/pods/{name}"
 SETS = "/apis/apps/v1/namespaces/default/statefulsets/{name}"
 VERSION = "app.kubernetes.io/version"

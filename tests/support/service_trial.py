@@ -1,8 +1,8 @@
-"""What `tests/deploy` does as root under a real systemd."""
+"""What `tests/guide/templates` does as root under a real systemd."""
 
 TRIAL = r"""
 trap 'journalctl --no-pager --lines 30' EXIT
-cd /srv/clone/peerupgrade/deploy
+cd /srv/clone/peerupgrade/guide/templates
 units=/etc/systemd/system
 PATH=$PATH:/opt/peerupgrade/bin
 until_shown() { # text, command

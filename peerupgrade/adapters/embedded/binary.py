@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from peerupgrade.adapters.processes import start_process
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import variable
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
-from peerupgrade.reading.texts import variable
 
 SERVER_VARIABLE = "PEERUPGRADE_REDIS_SERVER"
 

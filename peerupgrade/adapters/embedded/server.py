@@ -35,8 +35,8 @@ from peerupgrade.adapters.embedded.binary import HOW_TO_GET_A_SERVER, ServerBina
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
 from peerupgrade.adapters.processes import die_with_parent, start_process
 from peerupgrade.adapters.threads import in_thread
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError, DiskError, ProgramError, UnavailableError
-from peerupgrade.reading import bounded
 
 _log = logging.getLogger(__name__)
 

@@ -30,8 +30,8 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer, keep_running
 from peerupgrade.adapters.processes import start_process
 from peerupgrade.adapters.replacing import replace_text
 from peerupgrade.adapters.threads import in_thread
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError, DiskError, ProgramError
-from peerupgrade.reading import bounded
 
 _POLL_S = 0.01
 _STARTED = "started"

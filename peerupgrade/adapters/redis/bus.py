@@ -24,11 +24,11 @@ from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.receipts import RedisReceipts
+from peerupgrade.adapters.wire.record_changes import read_broadcast
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.wire.record_changes import read_broadcast
 
 _log = logging.getLogger(__name__)
 

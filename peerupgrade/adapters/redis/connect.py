@@ -20,9 +20,9 @@ from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.sentinels import Sentinels
 from peerupgrade.adapters.redis.url import Address, StoreUrl, parse_store_url
-from peerupgrade.boundary import boundary
+from peerupgrade.base.boundary import boundary
+from peerupgrade.base.wording.secrecy import keep_secret, masked
 from peerupgrade.errors import ConfigError, PeerUpgradeError, UnavailableError
-from peerupgrade.wording.secrecy import keep_secret, masked
 
 _log = logging.getLogger("peerupgrade")
 

@@ -12,8 +12,8 @@ from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError
 from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
 
 _DEAD_PEER_S = 3
 _HELLO_ATTEMPTS = 3

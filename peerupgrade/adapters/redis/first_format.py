@@ -6,10 +6,10 @@ import logging
 
 import msgspec
 
+from peerupgrade.adapters.compat.first_format import convert_store
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.scripts import Script
-from peerupgrade.compat.first_format import convert_store
 from peerupgrade.errors import ServerRefusesError
 
 _log = logging.getLogger("peerupgrade")

@@ -21,10 +21,10 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.redis.scripts import Script
+from peerupgrade.adapters.wire.frames import Frames
+from peerupgrade.adapters.wire.keyring import Key, Keyring
+from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.wire.frames import Frames
-from peerupgrade.wire.keyring import Key, Keyring
-from peerupgrade.wording.secrecy import keep_secret
 
 _log = logging.getLogger(__name__)
 

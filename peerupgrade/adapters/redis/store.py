@@ -34,6 +34,19 @@ from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.requirements import require_commands
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.servers import PartitionClient, Servers
+from peerupgrade.adapters.wire import (
+    RecordChange,
+    broadcast_from_text,
+    broadcast_to_text,
+    hook_from_fields,
+    member_from_fields,
+    record_from_fields,
+    record_to_fields,
+    request_to_fields,
+    slot_from_fields,
+    tombstone_from_fields,
+)
+from peerupgrade.adapters.wire.record_changes import mark_of, rollout_change, with_known
 from peerupgrade.core.data.partition_requests import latest_placing
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged, RecordChanged
 from peerupgrade.core.messages.replies import (
@@ -91,19 +104,6 @@ from peerupgrade.core.model.member import Crash, Member, MembershipState, Tombst
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
-from peerupgrade.wire import (
-    RecordChange,
-    broadcast_from_text,
-    broadcast_to_text,
-    hook_from_fields,
-    member_from_fields,
-    record_from_fields,
-    record_to_fields,
-    request_to_fields,
-    slot_from_fields,
-    tombstone_from_fields,
-)
-from peerupgrade.wire.record_changes import mark_of, rollout_change, with_known
 
 _T = TypeVar("_T")
 _log = logging.getLogger("peerupgrade")

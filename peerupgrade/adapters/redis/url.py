@@ -10,8 +10,8 @@ from ssl import TLSVersion
 from typing import Literal
 from urllib.parse import SplitResult, quote, unquote
 
+from peerupgrade.base.reading.texts import warn_once
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.texts import warn_once
 from peerupgrade.settings import is_loopback, is_wildcard
 
 Kind = Literal["tcp", "unix", "sentinel", "cluster"]

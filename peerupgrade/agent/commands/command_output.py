@@ -16,9 +16,9 @@ import tempfile
 from contextlib import ExitStack, suppress
 from typing import IO
 
-from peerupgrade.reading import bounded
-from peerupgrade.reading.texts import decode
-from peerupgrade.wording.secrecy import masked
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import decode
+from peerupgrade.base.wording.secrecy import masked
 
 OUTPUT_BYTES_MAX = bounded.MIB
 _TAIL_BYTES_MAX = 4096

@@ -33,9 +33,9 @@ from peerupgrade.agent.config.command_line import command_label, exit_words, spl
 from peerupgrade.agent.config.working_directory import lost_directory
 from peerupgrade.agent.output.program_message import and_printed
 from peerupgrade.agent.output.program_output import Lines
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.errors import ConfigError, DiskError, ProgramError, TimeLimitError
-from peerupgrade.reading import bounded
-from peerupgrade.wording.secrecy import masked
 
 log = logging.getLogger("peerupgrade")
 

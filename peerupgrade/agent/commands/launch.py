@@ -22,8 +22,8 @@ from peerupgrade.agent import activation
 from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.agent.commands.missing_programs import find_lack, find_program
 from peerupgrade.agent.config.working_directory import lost_directory, working_directory
+from peerupgrade.base.telemetry.tracing import trace_variables
 from peerupgrade.errors import ConfigError, ProgramError
-from peerupgrade.telemetry.tracing import trace_variables
 
 _ACTIVATION = str(Path(activation.__file__).absolute())
 _NODE: dict[str, str] = {}  # variables that name the node of this process

@@ -21,12 +21,12 @@ from peerupgrade.agent.commands.shell_text import SHELL, calls
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.config.working_directory import located, lost_directory, working_directory
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
-from peerupgrade.wording.secrecy import masked
 
 _VERSION = "{version}"
 _PYTHON = re.compile(r"python[\d.]*")

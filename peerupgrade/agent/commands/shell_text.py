@@ -16,7 +16,7 @@ from shutil import which
 from typing import NamedTuple
 
 from peerupgrade.agent.config.working_directory import located
-from peerupgrade.reading import bounded
+from peerupgrade.base.reading import bounded
 
 SHELL = re.compile(r"(ba|da|a|k|z)?sh")
 # What may precede a program: words of the shell, and variables.

@@ -8,8 +8,8 @@ import signal
 from contextlib import suppress
 from difflib import get_close_matches
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.errors import ConfigError
-from peerupgrade.wording.secrecy import masked
 
 UNKNOWN_STATUS = 256  # one more than the highest exit status
 _PLACEHOLDER = re.compile(r"(?<!\$)\{(\w+)\}")

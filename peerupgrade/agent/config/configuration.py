@@ -19,16 +19,15 @@ from pathlib import Path
 from typing import Any, get_origin
 
 from peerupgrade import settings
+from peerupgrade.adapters.compat.names import SETTINGS as OLD_SETTINGS
+from peerupgrade.adapters.compat.names import rename_settings
 from peerupgrade.agent.config import settings as agent_settings
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.settings import AgentSettings, CheckSettings
 from peerupgrade.agent.config.working_directory import located
-from peerupgrade.compat.names import SETTINGS as OLD_SETTINGS
-from peerupgrade.compat.names import rename_settings
-from peerupgrade.errors import ConfigError
-from peerupgrade.reading import texts
-from peerupgrade.reading.missing import SeveralMissingError, check_none_missing
-from peerupgrade.reading.sources import (
+from peerupgrade.base.reading import texts
+from peerupgrade.base.reading.missing import SeveralMissingError, check_none_missing
+from peerupgrade.base.reading.sources import (
     HOST,
     checked,
     from_variables,
@@ -38,7 +37,8 @@ from peerupgrade.reading.sources import (
     variable_name,
     variables,
 )
-from peerupgrade.reading.toml_file import read_toml
+from peerupgrade.base.reading.toml_file import read_toml
+from peerupgrade.errors import ConfigError
 from peerupgrade.settings import Settings
 
 _log = logging.getLogger(__name__)

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.agent.config.configuration import DECLARED, read_configuration
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
 from peerupgrade.settings import GOSSIP, GOSSIP_PORT
 
 PORTS_TO_OPEN = (

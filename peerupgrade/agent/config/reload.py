@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 from peerupgrade.agent.config.configuration import DECLARED, Configuration
-from peerupgrade.reading import bounded
+from peerupgrade.base.reading import bounded
 from peerupgrade.runtime.resources.connections import place_of
 
 _VERSIONS = frozenset(

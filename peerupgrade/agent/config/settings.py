@@ -10,11 +10,18 @@ from urllib.parse import urlsplit
 from msgspec import Meta, Struct
 
 from peerupgrade.agent.config.command_line import command_label, split_command
+from peerupgrade.base.reading.declarations import (
+    PATH,
+    Count,
+    Seconds,
+    about,
+    check_all,
+    declarations,
+)
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model import levels
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.declarations import PATH, Count, Seconds, about, check_all, declarations
 from peerupgrade.settings import HTTP, STORE, VERSION
-from peerupgrade.wording.secrecy import masked
 
 LOG = "Log"
 PROGRAM = "Program"

@@ -17,11 +17,11 @@ from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.notifying.chat_text import literal
 from peerupgrade.api.structs.base import iso_time
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.wording.secrecy import keep_secret, masked
 from peerupgrade.core.explain.notifications import BOOKS, USUAL_EVENTS, Notification
 from peerupgrade.errors import UnavailableError
-from peerupgrade.reading import bounded
 from peerupgrade.runtime.operators.receivers import Notifying, ReceiverError
-from peerupgrade.wording.secrecy import keep_secret, masked
 
 SIGNATURE = "Peerupgrade-Signature"
 _TIMEOUT_S = 30.0

@@ -16,8 +16,8 @@ from threading import Lock
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.api.node_view import OutputLine
-from peerupgrade.reading import bounded
-from peerupgrade.wording.secrecy import masked
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.wording.secrecy import masked
 
 _FILE = "output.log"
 _LINES_MAX = 2000

@@ -8,7 +8,7 @@ from threading import Lock, Thread
 
 from peerupgrade.agent.output.log_and_traces import STDERR
 from peerupgrade.agent.output.output_log import OUTPUT_LOG
-from peerupgrade.wording.secrecy import masked
+from peerupgrade.base.wording.secrecy import masked
 
 _TAIL_BYTES_MAX = 32_768  # a message may stand before a long stack trace
 _CHUNK_BYTES = 65536

@@ -17,13 +17,13 @@ import msgspec
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.command_line import command_label
 from peerupgrade.agent.config.settings import AgentSettings
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.texts import decode, plain
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.reading import bounded
-from peerupgrade.reading.texts import decode, plain
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.settings import is_loopback, split_address
-from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
     from aiohttp import ClientResponse

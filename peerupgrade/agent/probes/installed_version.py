@@ -8,8 +8,8 @@ from peerupgrade.agent.config.configuration import Configuration, unknown_versio
 from peerupgrade.agent.probes.health_probes import version_by
 from peerupgrade.agent.steps import ReadVersion
 from peerupgrade.agent.steps.packages import package_version
+from peerupgrade.base.reading.texts import plain
 from peerupgrade.errors import ConfigError, PeerUpgradeError
-from peerupgrade.reading.texts import plain
 from peerupgrade.settings import BEFORE_CHANGES
 
 _COMMAND_TIMEOUT_S = 10.0

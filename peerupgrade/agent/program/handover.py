@@ -43,8 +43,8 @@ from peerupgrade.agent.program.signals import (
     collect_signals,
     hold_signals,
 )
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import PeerUpgradeError, ProgramError, TimeLimitError
-from peerupgrade.reading import bounded
 
 log = logging.getLogger("peerupgrade")
 

@@ -46,13 +46,13 @@ from peerupgrade.agent.program.program_run import (
 )
 from peerupgrade.agent.program.program_succession import Succession
 from peerupgrade.agent.steps import TurnSteps
+from peerupgrade.base.reading import bounded
 from peerupgrade.core.membership.health import STEADY_S, Supervision
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, DiskError, PeerUpgradeError, ProgramError
-from peerupgrade.reading import bounded
 from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import (

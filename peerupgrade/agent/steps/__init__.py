@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any, TypeAlias
 
-from peerupgrade.compat.names import step_method
+from peerupgrade.adapters.compat.names import step_method
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import (

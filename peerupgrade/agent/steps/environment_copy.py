@@ -13,8 +13,8 @@ import shutil
 from pathlib import Path
 
 from peerupgrade.agent.commands.command_runs import WRITABLE_HINT
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import DiskError
-from peerupgrade.reading import bounded
 
 _OWN = ".peerupgrade-"  # prefix of the files that the pip steps keep in the environment
 

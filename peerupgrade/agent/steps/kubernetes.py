@@ -37,9 +37,9 @@ from packaging.utils import canonicalize_version
 from packaging.version import InvalidVersion, Version
 
 from peerupgrade.agent.steps import check_options
+from peerupgrade.base.reading import bounded
 from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, ProgramError
-from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 if TYPE_CHECKING:

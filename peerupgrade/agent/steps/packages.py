@@ -10,8 +10,8 @@ from importlib import invalidate_caches
 from importlib.metadata import Distribution, distributions
 from pathlib import Path
 
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
 
 _PYTHON = re.compile(r"^(?:python|version(?:_info)? *= *)(\d+\.\d+)", re.MULTILINE)
 

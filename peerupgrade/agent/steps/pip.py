@@ -26,8 +26,8 @@ from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.steps import check_options
 from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
 from peerupgrade.agent.steps.packages import installed_packages, package_version, packages_of
+from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError, DiskError, ProgramError
-from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")

@@ -23,9 +23,9 @@ from peerupgrade.agent.upgrading.reboots import (
     is_going_down,
     reboots,
 )
+from peerupgrade.base.reading import bounded
 from peerupgrade.core.model.rollout_kinds import TurnKind
 from peerupgrade.errors import ConfigError, TimeLimitError
-from peerupgrade.reading import bounded
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
 from msgspec import Meta, defstruct
 
+from peerupgrade.base.reading.declarations import Declaration
 from peerupgrade.core.model import rollout_options
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.declarations import Declaration
 
 _BUDGET = (
     Annotated[int, Meta(ge=1, le=rollout_options.NODES_MAX)]

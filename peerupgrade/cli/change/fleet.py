@@ -9,20 +9,20 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.fleet.clusters import Fleet, FleetState, read_fleet, state_of
+from peerupgrade.cli.fleet.rolling import Order, roll_fleet
 from peerupgrade.cli.options.common import By, NotedReason, author
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import Output
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
-from peerupgrade.fleet.clusters import Fleet, FleetState, read_fleet, state_of
-from peerupgrade.fleet.rolling import Order, roll_fleet
 
 _File: TypeAlias = Annotated[Path, Parameter(help="TOML file that lists the clusters.")]
 _DEFAULT = Path("fleet.toml")
 
 
-@command("fleet start", prints="fleet.clusters:FleetState")
+@command("fleet start", prints="cli.fleet.clusters:FleetState")
 async def start(
     version: NewVersion,
     /,
@@ -48,7 +48,7 @@ async def start(
     return await _show(fleet, output)
 
 
-@command("fleet status", prints="fleet.clusters:FleetState")
+@command("fleet status", prints="cli.fleet.clusters:FleetState")
 async def status(*, file: _File = _DEFAULT, output: Output = "table") -> int:
     """Show every cluster of a fleet on one line.
 

@@ -13,14 +13,14 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.adapters.keyring_file import KeyringFile
+from peerupgrade.adapters.wire.keyring import Key, Keyring
+from peerupgrade.base.reading.texts import decode
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import Output
 from peerupgrade.cli.outputs import ChangedKeys, KeyList, KnownKey
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.texts import decode
-from peerupgrade.wire.keyring import Key, Keyring
 
 _KEY_BYTES_MAX = 1024
 

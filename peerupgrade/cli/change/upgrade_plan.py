@@ -15,6 +15,7 @@ from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, UpgradePlan
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
@@ -36,7 +37,6 @@ from peerupgrade.cli.terminal.show import (
 from peerupgrade.cli.terminal.values import age, local_moment, plain, span, yes_no
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode
-from peerupgrade.wording.sentences import counted
 
 _AFTER = {"all": "once all earlier nodes are back", "resume": "after upgrade resume"}
 _FIRST_NODES = 20  # how many nodes a long plan shows

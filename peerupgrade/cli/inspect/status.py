@@ -14,6 +14,7 @@ from peerupgrade.api.structs.conversion import StepProgress
 from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.common import flag
@@ -32,7 +33,6 @@ from peerupgrade.core.explain.rollout_timeline import with_shown_steps
 from peerupgrade.core.model.history import change_text, kind_of
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
-from peerupgrade.wording.sentences import counted
 
 _DEGRADED_MAX = 10
 

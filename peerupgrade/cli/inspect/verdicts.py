@@ -7,6 +7,7 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.api.structs.upgrade import Admission, Deployment
+from peerupgrade.base.reading import texts
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.descriptions import print_findings
@@ -14,7 +15,6 @@ from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.errors import ConfigError, ExitCode
-from peerupgrade.reading import texts
 
 
 @command("can-deploy", responds="can_deploy")

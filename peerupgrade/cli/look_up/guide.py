@@ -7,8 +7,8 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.adapters.compat.guide import SECTIONS
 from peerupgrade.cli.declare import command
-from peerupgrade.compat.guide import SECTIONS
 from peerupgrade.guide import page, section
 
 

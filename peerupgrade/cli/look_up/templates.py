@@ -15,9 +15,9 @@ from typing import Annotated
 from cyclopts import Parameter
 
 from peerupgrade.agent.config.configuration import DECLARED
+from peerupgrade.base.reading.declarations import expected
 from peerupgrade.cli.declare import command
 from peerupgrade.errors import ConfigError, NotFoundError
-from peerupgrade.reading.declarations import expected
 
 _COLUMNS = 80
 _CHART = "chart.tgz"
@@ -61,7 +61,9 @@ def template(
         peerupgrade template chart.tgz > chart.tgz
     """
     templates = {
-        file.name: file for file in (files("peerupgrade") / "deploy").iterdir() if file.is_file()
+        file.name: file
+        for file in (files("peerupgrade") / "guide" / "templates").iterdir()
+        if file.is_file()
     }
     if not name:
         print("\n".join(sorted({*templates, _CHART})))
@@ -85,7 +87,7 @@ def _pack_chart() -> bytes:
     """Pack the Helm chart as a reproducible .tgz: the same chart gives the same bytes."""
     packed = io.BytesIO()
     with (
-        as_file(files("peerupgrade") / "deploy" / "chart") as chart,
+        as_file(files("peerupgrade") / "guide" / "templates" / "chart") as chart,
         gzip.GzipFile(fileobj=packed, mode="wb", mtime=0) as compressed,
         tarfile.open(fileobj=compressed, mode="w") as archive,
     ):

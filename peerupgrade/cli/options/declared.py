@@ -8,8 +8,8 @@ from typing import Annotated, Any, TypeAlias
 
 from cyclopts import Group, Parameter
 
-from peerupgrade.compat.names import option_aliases
-from peerupgrade.reading.declarations import Declaration
+from peerupgrade.adapters.compat.names import option_aliases
+from peerupgrade.base.reading.declarations import Declaration
 
 # Declaration, type on the command line, and further properties of the option.
 Option: TypeAlias = tuple[Declaration, Any, tuple[Parameter, ...]]

@@ -15,9 +15,9 @@ from peerupgrade.agent.config.configuration import (
     FILE_OF_THE_UNIT,
     read_store_settings,
 )
+from peerupgrade.base.reading.texts import variable
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
-from peerupgrade.reading.texts import variable
 from peerupgrade.runtime.resources.connections import place_of
 from peerupgrade.runtime.visitor import Visitor
 

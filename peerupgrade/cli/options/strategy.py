@@ -9,6 +9,8 @@ from typing import Annotated, Any, TypeAlias
 
 from cyclopts import Parameter
 
+from peerupgrade.base.reading.declarations import Declaration
+from peerupgrade.base.reading.toml_file import read_toml
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.terminal.show import print_message
@@ -16,8 +18,6 @@ from peerupgrade.cli.terminal.values import with_offset
 from peerupgrade.core.calendar.zones import zone_hint
 from peerupgrade.core.model.rollout_options import OPTIONS, parse_options, portable_options
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.declarations import Declaration
-from peerupgrade.reading.toml_file import read_toml
 
 NewVersion: TypeAlias = Annotated[str, Parameter(help="Version to install on every node.")]
 

@@ -14,12 +14,12 @@ from cyclopts import Group, Parameter
 from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachable
+from peerupgrade.base.reading.texts import variable
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
-from peerupgrade.reading.texts import variable
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.visitor import Visitor

@@ -22,11 +22,11 @@ from cyclopts import Parameter
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.agent.config.hosts import PORTS_TO_OPEN, is_remote
+from peerupgrade.base.reading.declarations import check
+from peerupgrade.base.reading.sources import HOST, host_name
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.declarations import check
-from peerupgrade.reading.sources import HOST, host_name
 
 _SERVICE_USER = "peerupgrade"
 _TABLES = (
@@ -167,7 +167,7 @@ def _unit(settings: Path, user: str, command: list[str], needed: list[Path]) -> 
     `needed` lists the files that the agent must be able to read. If the unit's sandbox would hide
     one of them, for example in /home or /tmp, that protection is relaxed.
     """
-    text = (files("peerupgrade") / "deploy" / "peerupgrade.service").read_text("utf-8")
+    text = (files("peerupgrade") / "guide" / "templates" / "peerupgrade.service").read_text("utf-8")
     changes = {
         "/opt/peerupgrade/bin/peerupgrade": " ".join((_quoted(command[0]), *command[1:])),
         "/etc/peerupgrade/peerupgrade.toml": _quoted(str(settings).replace("$", "$$")),

@@ -9,11 +9,11 @@ from typing import Annotated, Any, get_origin
 from cyclopts import Parameter
 
 from peerupgrade.agent.config.configuration import DECLARED, warnings
+from peerupgrade.base.reading.declarations import Declaration
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.terminal.show import print_message
-from peerupgrade.reading.declarations import Declaration
 
 
 def _option(declared: Declaration) -> Option:

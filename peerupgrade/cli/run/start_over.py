@@ -7,12 +7,12 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.base.reading.texts import variable
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.terminal.show import is_confirmed, print_message
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode, RefusedError
-from peerupgrade.reading.texts import variable
 
 
 @command("start-over")

@@ -9,6 +9,7 @@ from peerupgrade.api.concerns import find_concerns, shown_code
 from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
 from peerupgrade.api.structs.status import Blocker, Finding, Hold, Repartition
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
@@ -16,7 +17,6 @@ from peerupgrade.core.calendar.windows import with_zones
 from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, OnUnhealthy, Strategy, to_options
-from peerupgrade.wording.sentences import counted
 
 _BAR_CHARS = 20
 _ROLLOUT_ID = re.compile(r"\d+\.\d+")

@@ -9,12 +9,12 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.concerns import find_concerns, shown_headline
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.reasons import rollout_reasons
-from peerupgrade.wording.sentences import counted
 
 _LASTING_REPORTS = 2
 _REPEATED_CHARS_MAX = 30  # a longer error is told only once on a screen

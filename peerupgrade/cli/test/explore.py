@@ -18,7 +18,7 @@ from peerupgrade.cli.terminal.show import print_message, print_table, print_valu
 from peerupgrade.errors import ConfigError, ExitCode
 
 if TYPE_CHECKING:
-    from peerupgrade.sim.explorer.search import Result
+    from peerupgrade.lab.sim.explorer.search import Result
 
 
 @command("explore", prints="cli.outputs:Explorations")
@@ -52,7 +52,7 @@ def explore(
         peerupgrade explore --world "in place"
         peerupgrade explore
     """
-    from peerupgrade.sim.explorer.search import WORLDS, explore_all
+    from peerupgrade.lab.sim.explorer.search import WORLDS, explore_all
 
     unknown = [name for name in world or () if name not in WORLDS]
     if unknown:
@@ -115,7 +115,7 @@ def _with_violations(
     If an invariant was broken, the events that led there are printed too. With `json`, they go to
     stderr, so that stdout has only the JSON output.
     """
-    from peerupgrade.sim.explorer.search import story
+    from peerupgrade.lab.sim.explorer.search import story
 
     for name, result in searched:
         if result.problem:

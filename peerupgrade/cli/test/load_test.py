@@ -17,7 +17,7 @@ from peerupgrade.cli.terminal.show import print_message, print_table, print_valu
 from peerupgrade.errors import ExitCode, UnavailableError
 
 if TYPE_CHECKING:
-    from peerupgrade.loadtest.run import LoadTestResult
+    from peerupgrade.lab.loadtest.run import LoadTestResult
 
 _NODES = Number(gte=2, lte=20_000)
 _LIMIT = Number(gt=0)
@@ -25,7 +25,7 @@ _VERSIONS = Number(gte=1, lte=1000)
 _PROCESSES = Number(gte=1, lte=256)
 
 
-@command("load-test", prints="loadtest.run:LoadTestResult")
+@command("load-test", prints="lab.loadtest.run:LoadTestResult")
 def load_test(  # noqa: PLR0913
     *,
     nodes: Annotated[int, Parameter(validator=_NODES, help="Number of nodes.")] = 100,
@@ -79,7 +79,7 @@ def load_test(  # noqa: PLR0913
         peerupgrade load-test --max-median-ms 200 --max-p99-ms 500 -o json
         peerupgrade load-test --store redis://10.0.0.5 --picture raise.svg
     """
-    from peerupgrade.loadtest import report
+    from peerupgrade.lab.loadtest import report
 
     if picture is not None:
         check_picture(picture)
@@ -102,7 +102,7 @@ def _run_with_progress(store: str, nodes: int, versions: int, processes: int) ->
     from rich.console import Console
     from rich.progress import Progress, SpinnerColumn, TimeElapsedColumn
 
-    from peerupgrade.loadtest.run import run_load_test
+    from peerupgrade.lab.loadtest.run import run_load_test
 
     console = Console(stderr=True)
     columns = (SpinnerColumn(), *Progress.get_default_columns()[:2], TimeElapsedColumn())

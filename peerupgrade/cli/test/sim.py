@@ -19,8 +19,8 @@ from peerupgrade.cli.terminal.show import print_message, print_table, print_valu
 from peerupgrade.errors import ConfigError, ExitCode
 
 if TYPE_CHECKING:
-    from peerupgrade.sim.campaign import Campaign
-    from peerupgrade.sim.seed_run import SeedResult
+    from peerupgrade.lab.sim.campaign import Campaign
+    from peerupgrade.lab.sim.seed_run import SeedResult
 
 _ENOUGH_SEEDS = 1000  # with at least this many, a fault that never occurred is a failure
 _SHOWN_FAILURES = 5
@@ -54,8 +54,8 @@ def sim(
         peerupgrade sim --seeds 200
         peerupgrade sim --seed 7
     """
-    from peerupgrade.sim.campaign import Campaign, run_seeds
-    from peerupgrade.sim.seed_run import run_seed
+    from peerupgrade.lab.sim.campaign import Campaign, run_seeds
+    from peerupgrade.lab.sim.seed_run import run_seed
 
     if seed is not None:
         outcome = run_seed(seed, nodes, tracing=True, keep=_numbers(only))
@@ -97,9 +97,9 @@ def _gaps(campaign: Campaign) -> list[str]:
 
 
 def _print(campaign: Campaign) -> None:
-    from peerupgrade.sim.checks.coverage import INVARIANTS
-    from peerupgrade.sim.crashpoints import CRASH_POINTS
-    from peerupgrade.sim.faults import FAULTS
+    from peerupgrade.lab.sim.checks.coverage import INVARIANTS
+    from peerupgrade.lab.sim.crashpoints import CRASH_POINTS
+    from peerupgrade.lab.sim.faults import FAULTS
 
     for title, names, counts in (
         (("FAULT", "COUNT"), FAULTS, campaign.fired),
@@ -121,7 +121,7 @@ def _print(campaign: Campaign) -> None:
 
 
 def _report_failure(failed: SeedResult, nodes: int, story: TextIO) -> None:
-    from peerupgrade.sim.seed_run import shrink_seed
+    from peerupgrade.lab.sim.seed_run import shrink_seed
 
     print_message(f"{failed.problem}")
     print_message(f"reproduce: python -m peerupgrade sim --seed {failed.seed} --nodes {nodes}")

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Annotated, Any
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from peerupgrade.base.reading.sources import pairs
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import Output
 from peerupgrade.cli.terminal.interruption import run_until_signal
 from peerupgrade.cli.terminal.show import print_item, print_message, print_table, print_value
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.errors import ExitCode
-from peerupgrade.reading.sources import pairs
-from peerupgrade.wording.sentences import counted
 
 if TYPE_CHECKING:
-    from peerupgrade.upgradetest.result import UpgradeTestResult
+    from peerupgrade.testing.upgradetest.result import UpgradeTestResult
 
 _EXIT_CODES = {"passed": ExitCode.OK, "upgrade_fails": ExitCode.NOT_SETTLED}
 
@@ -29,7 +29,7 @@ def _option(text: str, default: str = "", **more: Any) -> Parameter:
     return Parameter(help=text, show_default=default or False, negative="", **more)
 
 
-@command("test-upgrade", prints="upgradetest.result:UpgradeTestResult")
+@command("test-upgrade", prints="testing.upgradetest.result:UpgradeTestResult")
 def upgrade_test(  # noqa: PLR0913
     *,
     old: Annotated[
@@ -75,8 +75,8 @@ def upgrade_test(  # noqa: PLR0913
         peerupgrade test-upgrade --from main --prepare 'alembic upgrade head'
         peerupgrade test-upgrade --from v1 --run ./serve --check './try {url}'
     """
-    from peerupgrade.upgradetest.plan import read_plan
-    from peerupgrade.upgradetest.verdict import run_upgrade_test
+    from peerupgrade.testing.upgradetest.plan import read_plan
+    from peerupgrade.testing.upgradetest.verdict import run_upgrade_test
 
     options = {
         "from": old,
@@ -156,7 +156,7 @@ def _print_result(result: UpgradeTestResult) -> None:
 
 
 def _print_findings(result: UpgradeTestResult) -> None:
-    from peerupgrade.upgradetest.plan import how_to_accept
+    from peerupgrade.testing.upgradetest.plan import how_to_accept
 
     for one in result.findings:
         heading = f"{one.level.capitalize()}: {plain(one.problem)}."

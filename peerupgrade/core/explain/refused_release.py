@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.model.snapshot import REFUSAL_MS, Snapshot
-from peerupgrade.wording.sentences import counted
 
 
 def refused_release(snapshot: Snapshot, now_ms: int) -> tuple[str, str, str] | None:

@@ -6,13 +6,13 @@ nodes that start together would each read thousands of members.
 
 from __future__ import annotations
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.explain.node_status import local_blockers, node_status
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons.node_reasons import no_master
-from peerupgrade.wording.sentences import counted
 
 _ELECTION_S = 60.0  # a lock server that has just started does not vote at once
 

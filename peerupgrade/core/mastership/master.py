@@ -15,6 +15,7 @@ from math import inf
 
 from msgspec.structs import asdict, replace
 
+from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
 from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.progress import due_hooks
@@ -81,7 +82,6 @@ from peerupgrade.core.reasons.cluster_reasons import refusal_text
 from peerupgrade.core.rollout.order import should_hand_over
 from peerupgrade.core.rollout.slots import slot_request, slots_after
 from peerupgrade.core.rollout.transitions import rollout_decision
-from peerupgrade.wording.sentences import explained
 
 _RETRY_S = 0.2
 _PAUSE_S = 1.0  # after a failure, and between reads without a subscription

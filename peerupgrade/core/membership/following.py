@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.membership.announcement import (
     NO_ANNOUNCEMENT,
     Announcement,
@@ -38,7 +39,6 @@ from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.versions import Behaviour
-from peerupgrade.wording.sentences import explained
 
 _POLL_S = 0.5
 _UNCONFIRMED = (

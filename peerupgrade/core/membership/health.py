@@ -27,6 +27,7 @@ from math import inf
 
 from msgspec import Struct
 
+from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, Emit, RunProbes, Timer
@@ -35,7 +36,6 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.probing import Probing
-from peerupgrade.wording.sentences import explained
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start

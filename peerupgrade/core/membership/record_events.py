@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.wording.sentences import explained
 
 
 def record_events(before: ClusterRecord | None, after: ClusterRecord | None) -> list[Emit]:

@@ -7,12 +7,12 @@ from typing import Self, TypeAlias
 
 from msgspec import Struct
 
+from peerupgrade.base.wording.sentences import with_detail
 from peerupgrade.core.messages.requests import StoredDocument
 from peerupgrade.core.model.member import Member, MembershipState, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import PeerUpgradeError, ServerRefusesError, UnavailableError
-from peerupgrade.wording.sentences import with_detail
 
 
 class View(Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peerupgrade.wording.described import Described
+from peerupgrade.base.wording.described import Described
 
 
 class EventName(Described):

@@ -6,7 +6,7 @@ texts, and the contract tests compare them.
 
 from __future__ import annotations
 
-from peerupgrade.wording.described import Described
+from peerupgrade.base.wording.described import Described
 
 
 class HistoryKind(Described):

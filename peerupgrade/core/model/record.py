@@ -217,7 +217,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     layout: int = 0  # the number of the layout; odd while no shared data may be written (R39)
     repartition: Annotated[Repartition | None, levels.PARTITIONS] = None
     # The era and the members' revision of the last exclusion, if there are partitions. They use it
-    # to forget excluded writers; see `reference_model/store/fence.py`.
+    # to forget excluded writers; see `adapters/memory_store/fence.py`.
     exclusion: tuple[int, int] = (0, 0)
     bake: Annotated[Bake | None, levels.BAKE_TIME] = None
     level_bake: Annotated[LevelBake | None, levels.ANY] = None

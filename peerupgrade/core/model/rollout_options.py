@@ -14,13 +14,13 @@ from typing import Annotated, Any, TypeAlias
 
 from msgspec import Meta
 
+from peerupgrade.base.reading.declarations import Declaration, about, check, declarations
 from peerupgrade.core.calendar.dates import check_moment, from_toml
 from peerupgrade.core.calendar.windows import check_window
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.stages import check_stages
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.declarations import Declaration, about, check, declarations
 
 _GROUP = "Strategy"
 NODES_MAX = 1000

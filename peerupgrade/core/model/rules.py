@@ -5,7 +5,7 @@ The Lua scripts answer with the same names. API clients read them as `rule` in a
 
 from __future__ import annotations
 
-from peerupgrade.wording.described import Described
+from peerupgrade.base.wording.described import Described
 
 
 class Rule(Described):

@@ -30,6 +30,7 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.described import Described
 from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import HookPhase, Job
@@ -75,7 +76,6 @@ from peerupgrade.core.raising.probation import (
 from peerupgrade.core.raising.repartition import close_writes, may_close_writes, open_layout
 from peerupgrade.core.raising.schema_bake import due_schema_bakes
 from peerupgrade.core.raising.startups import has_startup_succeeded, pause_at_raise
-from peerupgrade.wording.described import Described
 
 
 class DecisionKind(Described):

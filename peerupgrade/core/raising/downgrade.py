@@ -32,6 +32,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.sentences import counted, with_detail
 from peerupgrade.core.data.progress import format_version, has_command, hook_versions
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
@@ -49,7 +50,6 @@ from peerupgrade.core.raising.blockers import settle_blockers
 from peerupgrade.core.raising.startups import is_paused_for_startup
 from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
 from peerupgrade.errors import RefusedError
-from peerupgrade.wording.sentences import counted, with_detail
 
 
 class Obstacle(Struct, frozen=True):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.member import Crash
 from peerupgrade.core.model.record import Bake, ClusterRecord
@@ -11,7 +12,6 @@ from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Offer, Trait, reason
-from peerupgrade.wording.sentences import counted
 
 _SETBACKS_MAX = 3  # a bake time that has started over so often needs an operator
 

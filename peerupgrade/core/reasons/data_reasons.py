@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.names import join_names
@@ -15,7 +16,6 @@ from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
-from peerupgrade.wording.sentences import counted
 
 ONE_KIND_OF_HOOKS = "move the work of the hooks into the command, or the other way round"
 _PARKED_SHOWN_MAX = 20

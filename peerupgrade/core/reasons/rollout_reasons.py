@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.calendar.windows import (
     ALWAYS,
     closed_at_ms,
@@ -23,7 +24,6 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
-from peerupgrade.wording.sentences import counted
 
 _WAIT = "no action needed"
 

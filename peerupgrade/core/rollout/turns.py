@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
@@ -9,7 +10,6 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
-from peerupgrade.wording.sentences import explained
 
 _STOPPED = (TurnState.FAILED, TurnState.UNKNOWN)
 _NOTE_CHARS_MAX = 500

@@ -11,7 +11,7 @@ from django.apps import apps
 from django.db import connections, transaction
 
 from peerupgrade.adapters.threads import in_thread
-from peerupgrade.boundary import boundary
+from peerupgrade.base.boundary import boundary
 
 _T = TypeVar("_T")
 

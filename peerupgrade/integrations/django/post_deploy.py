@@ -24,6 +24,7 @@ from hashlib import blake2b
 from django.db import Error as DatabaseError
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import Clearance, Wait
 from peerupgrade.errors import ConfigError, DataError, VersionError
@@ -38,7 +39,6 @@ from peerupgrade.integrations.django.pending import (
 from peerupgrade.runtime.life.catching_up import read_clearance
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
-from peerupgrade.wording.secrecy import masked
 
 _log = logging.getLogger("peerupgrade")
 

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from alembic.operations import ops
 
+from peerupgrade.base.reading.footprint import Footprint, Name
 from peerupgrade.integrations.sql.ledger import Ledger
 from peerupgrade.integrations.sql.steps import due_footprint
-from peerupgrade.reading.footprint import Footprint, Name
 
 if TYPE_CHECKING:
     from alembic.script import ScriptDirectory

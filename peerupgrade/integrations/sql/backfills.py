@@ -14,8 +14,6 @@ import sqlalchemy as sa
 from peerupgrade.adapters.threads import in_thread
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.model.versions import Version
-from peerupgrade.data.latency import LatencyMeter
-from peerupgrade.data.types import decode_json, encode_json
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.history import History, State
@@ -23,6 +21,8 @@ from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
 from peerupgrade.integrations.sql.ledger import COMPLETE, NOTES, Filling, Note
 from peerupgrade.integrations.sql.models import mapped_columns
 from peerupgrade.integrations.sql.pooler import create_engine
+from peerupgrade.runtime.collections.latency import LatencyMeter
+from peerupgrade.runtime.collections.types import decode_json, encode_json
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
 _log = logging.getLogger("peerupgrade")

@@ -21,6 +21,7 @@ from functools import partial
 import sqlalchemy as sa
 from msgspec.structs import replace
 
+from peerupgrade.base.reading.footprint import Name
 from peerupgrade.core.raising.contractions import HAS_DELAY, Clearance, Wait
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import work
@@ -32,7 +33,6 @@ from peerupgrade.integrations.sql.lock import exclusive
 from peerupgrade.integrations.sql.models import MappedColumn, existing, mapped_columns
 from peerupgrade.integrations.sql.steps import OF_CONTRACTION, dependency, due_footprint
 from peerupgrade.integrations.sql.table_locks import briefly, repeating
-from peerupgrade.reading.footprint import Name
 
 _log = logging.getLogger("peerupgrade")
 

@@ -18,14 +18,14 @@ import sqlalchemy as sa
 from sqlalchemy.exc import OperationalError, SQLAlchemyError
 
 from peerupgrade.adapters.threads import in_thread
-from peerupgrade.boundary import boundary
+from peerupgrade.base.boundary import boundary
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import Clearance, Wait
-from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.ahead import check_ahead, report_early
@@ -41,9 +41,9 @@ from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
 from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
 from peerupgrade.integrations.sql.privileges import denial, explaining_denials
+from peerupgrade.runtime.collections.latency import LatencyMeter
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
-from peerupgrade.wording.secrecy import masked
 
 _log = logging.getLogger("peerupgrade")
 

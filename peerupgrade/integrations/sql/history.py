@@ -16,6 +16,7 @@ from alembic.runtime.migration import MigrationContext, MigrationStep, RevisionS
 from alembic.script import Script, ScriptDirectory
 
 from peerupgrade.adapters.threads import unpatched
+from peerupgrade.base.reading.footprint import Footprint
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, VersionError
@@ -23,7 +24,6 @@ from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, label
 from peerupgrade.integrations.sql.ledger import DUE, Ledger, clusters, masters
 from peerupgrade.integrations.sql.steps import Steps
-from peerupgrade.reading.footprint import Footprint
 
 _OPERATIONS: dict[int, Any] = {}  # locks by process, because a fork may copy one that is held
 

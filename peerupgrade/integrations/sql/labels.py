@@ -7,9 +7,9 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from peerupgrade.base.reading import bounded
+from peerupgrade.base.reading.footprint import Footprint, read_footprint
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading import bounded
-from peerupgrade.reading.footprint import Footprint, read_footprint
 
 if TYPE_CHECKING:  # this module is loaded while Alembic is
     from alembic.script import Script

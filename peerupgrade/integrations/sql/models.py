@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import sqlalchemy as sa
 
-from peerupgrade.reading.footprint import Name
+from peerupgrade.base.reading.footprint import Name
 
 
 @dataclass(frozen=True, slots=True)

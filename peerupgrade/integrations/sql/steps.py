@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import sqlalchemy as sa
 from alembic.util import CommandError, to_tuple
 
+from peerupgrade.base.reading.footprint import Footprint, Name
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import dropping, filling, reverting, work
 from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
@@ -24,7 +25,6 @@ from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, 
 from peerupgrade.integrations.sql.ledger import DUE, Filling, Ledger, Note
 from peerupgrade.integrations.sql.table_locks import briefly
 from peerupgrade.integrations.sql.transactions import committed, include_ddl, may_commit
-from peerupgrade.reading.footprint import Footprint, Name
 
 if TYPE_CHECKING:
     from alembic.runtime.migration import MigrationContext, RevisionStep

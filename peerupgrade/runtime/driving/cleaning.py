@@ -8,10 +8,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.inputs import Input, StoreReplied
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.names import escape_control_characters
-from peerupgrade.wording.secrecy import masked
 
 # Fields of inputs that contain output of commands, callbacks, probes and disks.
 _TEXTS = ("error", "note", "how")

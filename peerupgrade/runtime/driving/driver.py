@@ -16,7 +16,9 @@ from functools import partial
 from random import SystemRandom
 from typing import Any
 
+from peerupgrade.adapters.ports import Bus, Clock, Disk, LockServer, Store, Transport
 from peerupgrade.adapters.threads import running_loop
+from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.core.explain.rollout_timeline import StepTimes
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, MemberMessage
 from peerupgrade.core.messages.effects import (
@@ -54,14 +56,12 @@ from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import NodeCore
 from peerupgrade.errors import ConfigError, PeerUpgradeError
-from peerupgrade.ports import Bus, Clock, Disk, LockServer, Store, Transport
 from peerupgrade.runtime.driving.cleaning import without_secrets
 from peerupgrade.runtime.driving.disk_writer import DiskWriter, Writer
 from peerupgrade.runtime.driving.raise_log import RaiseLog
 from peerupgrade.runtime.program.application import Application, ApplicationRunner
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.tasks import Kept, Tasks
-from peerupgrade.telemetry.tracing import span
 
 log = logging.getLogger("peerupgrade")
 

@@ -8,10 +8,10 @@ from collections.abc import AsyncGenerator
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.api.node_view import NodeEvent
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.wording.secrecy import masked
 
 log = logging.getLogger("peerupgrade")
 

@@ -8,6 +8,8 @@ from typing import Any
 
 import msgspec
 
+from peerupgrade.adapters.ports import Store
+from peerupgrade.base.telemetry.tracing import past_span
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline, RaiseWatch
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
@@ -16,8 +18,6 @@ from peerupgrade.core.messages.broadcasts import (
     RecordChanged,
 )
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.ports import Store
-from peerupgrade.telemetry.tracing import past_span
 
 log = logging.getLogger("peerupgrade")
 

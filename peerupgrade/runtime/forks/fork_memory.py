@@ -8,12 +8,12 @@ without one, as it would in a new container.
 
 from __future__ import annotations
 
+from peerupgrade.adapters.wire import persisted_from_bytes, persisted_to_bytes
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.serving import is_held_out
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.runtime.forks.shared_file import SharedFile
-from peerupgrade.wire import persisted_from_bytes, persisted_to_bytes
 
 
 class ForkMemory:

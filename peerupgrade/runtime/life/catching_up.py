@@ -11,6 +11,7 @@ import logging
 from collections.abc import Sequence
 from functools import partial
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.messages.inputs import ContractionWaits
 from peerupgrade.core.messages.replies import SnapshotRead
@@ -22,7 +23,6 @@ from peerupgrade.errors import PeerUpgradeError, UnavailableError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.program.databases import Database
-from peerupgrade.wording.secrecy import masked
 
 _log = logging.getLogger("peerupgrade")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.serving import (
     needs_only_store,
@@ -13,13 +14,12 @@ from peerupgrade.core.membership.serving import (
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.versions import Version
-from peerupgrade.data.collection import Access
-from peerupgrade.data.types import TYPES_LEVEL
+from peerupgrade.runtime.collections.collection import Access
+from peerupgrade.runtime.collections.types import TYPES_LEVEL
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.life.states import State
 from peerupgrade.runtime.program.switches import switching_to
-from peerupgrade.wording.secrecy import masked
 
 
 def data_access(declared: Declaration, process: Process) -> Access:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from peerupgrade import __version__
 from peerupgrade.adapters.addresses import loopback_id, resolve
+from peerupgrade.adapters.ports import Transport
 from peerupgrade.api.listener import Listener
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.gossip.machine import GossipConfig
@@ -26,7 +27,6 @@ from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
-from peerupgrade.ports import Transport
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.life.startup import Startup

@@ -19,6 +19,7 @@ from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.posix import require_posix
 from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (
     DetailsChanged,
@@ -28,8 +29,8 @@ from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
-from peerupgrade.data.types import TYPES_LEVEL
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.collections.types import TYPES_LEVEL
 from peerupgrade.runtime.driving.driver import Driver
 from peerupgrade.runtime.driving.event_log import Events
 from peerupgrade.runtime.driving.waiters import Waiters
@@ -54,7 +55,6 @@ from peerupgrade.runtime.program.guards import (
 from peerupgrade.runtime.program.standing import NOT_STARTED, STOPPING, Standing, standing_of
 from peerupgrade.runtime.resources.connections import open_ports
 from peerupgrade.settings import ignored_variables
-from peerupgrade.wording.secrecy import masked
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations

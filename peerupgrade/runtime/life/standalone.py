@@ -18,6 +18,8 @@ from typing import Any, TypeVar
 
 from peerupgrade.adapters.clock import BoottimeClock, unix_ms
 from peerupgrade.adapters.memory import MemoryCluster, MemoryDisk
+from peerupgrade.adapters.memory_store import execute
+from peerupgrade.adapters.memory_store.state import KnownWriter, StoreState
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.threads import ThreadPerCall, result_of, unpatched
 from peerupgrade.core.explain.node_status import NodeStatus
@@ -26,8 +28,6 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
-from peerupgrade.reference_model.store import execute
-from peerupgrade.reference_model.store.state import KnownWriter, StoreState
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.program.standing import Standing

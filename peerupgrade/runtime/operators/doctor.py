@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from contextlib import aclosing
 
 from peerupgrade.adapters.clock import unix_ms
+from peerupgrade.adapters.ports import Store
 from peerupgrade.adapters.redis.connect import REPLY_MAX_S, RedisLink
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys, partition_names
@@ -16,6 +17,7 @@ from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.preflight import preflight, problems
 from peerupgrade.adapters.redis.url import host_port
 from peerupgrade.api.node_view import Finding
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.mastership.election import least_ttl_s
 from peerupgrade.core.messages.replies import Failed, SnapshotRead
@@ -24,11 +26,9 @@ from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.ports import Store
 from peerupgrade.runtime.operators.failing_commands import read_failing_commands
 from peerupgrade.runtime.operators.receivers import read_refusals
 from peerupgrade.runtime.operators.store_offers import check_offers
-from peerupgrade.wording.sentences import counted
 
 _SKEW_S_MAX = 5.0
 _SAMPLES = 3

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from peerupgrade.adapters.ports import Store
 from peerupgrade.errors import ConfigError, PeerUpgradeError
-from peerupgrade.ports import Store
 
 BOOK = "commands"
 _INTERVAL_S = 10.0

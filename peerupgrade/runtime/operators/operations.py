@@ -9,9 +9,12 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from peerupgrade.adapters.clock import unix_ms
+from peerupgrade.adapters.ports import Traffic
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
+from peerupgrade.base.telemetry.measurements import Measurements
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
 from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
@@ -49,7 +52,6 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.member_reasons import suspended
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
-from peerupgrade.data.rehearsal import rehearse
 from peerupgrade.errors import (
     ConfigError,
     PeerUpgradeError,
@@ -57,7 +59,7 @@ from peerupgrade.errors import (
     UnavailableError,
     UnknownMemberError,
 )
-from peerupgrade.ports import Traffic
+from peerupgrade.runtime.collections.rehearsal import rehearse
 from peerupgrade.runtime.driving.driver import Driver, Ports
 from peerupgrade.runtime.driving.event_log import Events
 from peerupgrade.runtime.driving.raise_log import read_raises
@@ -73,8 +75,6 @@ from peerupgrade.runtime.operators.store_copy import StoreCopy
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.version_reader import VersionReader
-from peerupgrade.telemetry.measurements import Measurements
-from peerupgrade.wording.secrecy import masked
 
 _REPORT_ROUND_TRIPS = 3  # a report waits for the store as long as this many replies may take
 _REPORT_INTERVAL_S = 1.0

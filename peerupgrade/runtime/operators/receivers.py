@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from peerupgrade.adapters.ports import Store
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.explain.notifications import (
     BOOKS,
     EVENTS,
@@ -15,9 +17,7 @@ from peerupgrade.core.explain.notifications import (
     refusals,
 )
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.ports import Store
 from peerupgrade.runtime.program.calling import call, check_callback
-from peerupgrade.wording.secrecy import masked
 
 OnNotification: TypeAlias = Callable[[Notification], Awaitable[None] | None]
 

@@ -11,7 +11,10 @@ from functools import partial
 from math import inf
 from typing import TypeAlias, assert_never
 
+from peerupgrade.adapters.ports import Store
 from peerupgrade.api.node_view import OutputLine
+from peerupgrade.base.telemetry.measurements import Measurements
+from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.core.messages.effects import (
     ConvertDocuments,
     Drain,
@@ -42,11 +45,10 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.raising.schema_bake import announcement
-from peerupgrade.data.collection import Collection
-from peerupgrade.data.formats import Formats
-from peerupgrade.data.latency import LatencyMeter
 from peerupgrade.errors import ConfigError, PeerUpgradeError
-from peerupgrade.ports import Store
+from peerupgrade.runtime.collections.collection import Collection
+from peerupgrade.runtime.collections.formats import Formats
+from peerupgrade.runtime.collections.latency import LatencyMeter
 from peerupgrade.runtime.program.databases import Database
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
@@ -56,8 +58,6 @@ from peerupgrade.runtime.program.switches import SwitchCallbacks
 from peerupgrade.runtime.program.tasks import Kept, Tasks
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
 from peerupgrade.runtime.program.upgrade_checks import UpgradeChecks
-from peerupgrade.telemetry.measurements import Measurements
-from peerupgrade.telemetry.tracing import span
 
 log = logging.getLogger("peerupgrade")
 

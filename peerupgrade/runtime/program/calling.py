@@ -1,4 +1,4 @@
-"""Calls the application's callbacks in the event loop, through the boundary of `boundary.py`."""
+"""Calls the application's callbacks in the event loop, through `base/boundary.py`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import TypeVar, TypeVarTuple
 
-from peerupgrade.boundary import boundary
+from peerupgrade.base.boundary import boundary
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.blocked_loop import watching_loop
 from peerupgrade.runtime.program.greenlets import uses_greenlets

@@ -20,8 +20,10 @@ from typing import Any, Protocol, TypeAlias, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from peerupgrade.adapters.compat.node import OldStepContext
+from peerupgrade.adapters.ports import Store
 from peerupgrade.adapters.threads import in_loop
-from peerupgrade.compat.node import OldStepContext
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.progress import due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.replies import (
@@ -46,7 +48,6 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.data_reasons import ONE_KIND_OF_HOOKS
-from peerupgrade.data.types import TYPES_LEVEL, decode_json, encode_json
 from peerupgrade.errors import (
     ConfigError,
     DataError,
@@ -54,11 +55,10 @@ from peerupgrade.errors import (
     RefusedError,
     UnavailableError,
 )
-from peerupgrade.ports import Store
+from peerupgrade.runtime.collections.types import TYPES_LEVEL, decode_json, encode_json
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.hook_thread import HookThread
 from peerupgrade.settings import check_name
-from peerupgrade.wording.secrecy import masked
 
 log = logging.getLogger("peerupgrade")
 

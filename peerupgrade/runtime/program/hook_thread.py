@@ -15,9 +15,9 @@ from functools import partial
 from math import inf
 from typing import TypeVar
 
+from peerupgrade.adapters.compat.hooks import needs_event_loop
 from peerupgrade.adapters.threads import in_thread_alone
-from peerupgrade.boundary import boundary
-from peerupgrade.compat.hooks import needs_event_loop
+from peerupgrade.base.boundary import boundary
 from peerupgrade.runtime.program.calling import call
 from peerupgrade.runtime.program.greenlets import uses_greenlets
 

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from math import isfinite
 from typing import TypeAlias
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import answering_within, call, check_callback
-from peerupgrade.wording.secrecy import masked
 
 Measure: TypeAlias = Callable[[str], Awaitable[float] | float]
 

@@ -6,11 +6,11 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
+from peerupgrade.base.reading.texts import entries, plain, read_file
 from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
-from peerupgrade.reading.texts import entries, plain, read_file
 from peerupgrade.settings import Settings
 
 _log = logging.getLogger("peerupgrade")

@@ -13,8 +13,10 @@ from typing import TypeAlias
 from peerupgrade.adapters.addresses import to_text
 from peerupgrade.adapters.advertising import check_advertised
 from peerupgrade.adapters.clock import BoottimeClock
+from peerupgrade.adapters.compat.first_format import own_store
 from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
 from peerupgrade.adapters.gossip import gossip_link
+from peerupgrade.adapters.ports import Disk
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.connect import REPLY_MAX_S, REPLY_MIN_S, Access, RedisLink
 from peerupgrade.adapters.redis.keys import Keys
@@ -24,13 +26,11 @@ from peerupgrade.adapters.redis.servers import Servers
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import StoreUrl, parse_store_url
 from peerupgrade.api.listener import check_listen
-from peerupgrade.compat.first_format import own_store
 from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.requests import ReadRecord
 from peerupgrade.core.refusals import other_store_error
 from peerupgrade.errors import ConfigError, DiskError, UnavailableError
-from peerupgrade.ports import Disk
 from peerupgrade.runtime.driving.disk_writer import DirectWriter, DiskWriter
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.operators.serving import read_access, read_certificate

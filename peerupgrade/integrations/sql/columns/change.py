@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from peerupgrade.base.reading.footprint import Name
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.ledger import Ledger, Note
-from peerupgrade.reading.footprint import Name
 
 
 class Index(msgspec.Struct, frozen=True):

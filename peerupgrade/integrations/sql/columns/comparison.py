@@ -14,11 +14,11 @@ from functools import partial
 
 from sqlalchemy.exc import DBAPIError
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.integrations.sql.columns import batches
 from peerupgrade.integrations.sql.columns.batches import Batch, Key, Pause
 from peerupgrade.integrations.sql.columns.statements import Statements, has_word
 from peerupgrade.integrations.sql.sqlstates import first_line, is_about_value
-from peerupgrade.wording.sentences import counted
 
 _NO_COLUMN = re.compile(r"(?i)'[^']*'|(::|\bAS\s+)\w+|\w+[(.]")  # text, types, functions, tables
 _KEYS_SHOWN = 3

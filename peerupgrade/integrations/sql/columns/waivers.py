@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from peerupgrade.base.reading.footprint import Name
 from peerupgrade.integrations.sql.columns.change import ColumnChange
-from peerupgrade.reading.footprint import Name
 
 if TYPE_CHECKING:
     from alembic.script import Script

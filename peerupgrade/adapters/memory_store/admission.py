@@ -1,0 +1,393 @@
+"""Requests about membership: admission, reports, leaving and exclusion."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store.state import Transaction, snapshot
+from peerupgrade.core.admission import decide_admission, violated_level_rule
+from peerupgrade.core.messages.broadcasts import MemberExcluded
+from peerupgrade.core.messages.replies import (
+    Admitted,
+    Conflict,
+    Done,
+    NotMember,
+    Refused,
+    Reply,
+    SeedsFound,
+    Unverified,
+)
+from peerupgrade.core.messages.requests import Admit, Exclude, FindSeeds, Init, Leave, Report
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.levels import level_with
+from peerupgrade.core.model.member import Member, MembershipState, Tombstone
+from peerupgrade.core.model.record import ClusterRecord, has_formed
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import are_compatible
+from peerupgrade.core.model.snapshot import REFUSAL_MS, RefusedRelease
+from peerupgrade.core.model.versions import same_text
+from peerupgrade.core.reverts import reverted_version, without_reverted
+
+TOMBSTONE_MS = 30 * 24 * 3600 * 1000  # longer than any lease or outage
+# A node whose lease has ended gives up its incarnation by itself, and containers die often.
+_BY_LEASE_MS = 3600 * 1000
+_SEEDS = 6  # some may be unreachable
+
+
+def seeds(tx: Transaction, request: FindSeeds) -> Reply:
+    """Return the gossip addresses of a few other members, for a node that has just joined.
+
+    The node sends its first packets to these addresses, to learn directly which nodes are reachable
+    (gossip). If the store's contents were copied from another cluster, the addresses of that
+    cluster's nodes are left out.
+    """
+    since_ms = tx.state.unverified_since_ms
+    members = [member for member in tx.state.members.values() if member.gossips_here(since_ms)]
+    at = request.draw % len(members) if members else 0
+    drawn = (members[at:] + members[:at])[:_SEEDS]
+    others = (member for member in drawn if member.id != request.id)
+    return SeedsFound(tuple(other.gossip for other in others if other.gossips_in(request.network)))
+
+
+def init(tx: Transaction, request: Init) -> Reply:
+    """Create the cluster's initial state in the store, unless the store already has one.
+
+    A cluster that has no acting version yet is created again if the store's server process has
+    changed. The reply has the cluster's state in either case.
+    """
+    state, record = tx.state, tx.state.record
+    # A cluster that has not formed yet has nothing to lose, so it starts over on a new server.
+    unformed = record is not None and record.acting is None and record.identity != tx.identity
+    if record is None or unformed:
+        created = ClusterRecord(
+            generation=request.generation,
+            revision=1,
+            bootstrap_expect=request.bootstrap_expect,
+            created_at_ms=tx.now_ms,
+            hold=record.hold if record is not None else None,
+            identity=tx.identity,
+            scheme=request.scheme,
+            level=level_with(request.partitions),
+            partitions=request.partitions,
+        )
+        # The store may have been wiped: nodes with persisted state attach in the quarantine.
+        tx.remove_all_members()
+        state.members_revision += 1
+        if record is not None:
+            state.incarnations = tx.skip_forgotten_numbers(state.incarnations, record)
+        state.master_token = ""
+        state.unverified_identity = tx.identity
+        state.quarantine_until_ms = tx.now_ms + request.quarantine_ms
+        tx.write(created, HistoryKind.CREATED, "")
+    return tx.view
+
+
+def admit(tx: Transaction, request: Admit) -> Reply:
+    """Admit a node as a member if its versions fit the cluster, and return the cluster's state.
+
+    The check and the registration are one transaction, so the acting version cannot rise between
+    them (R4).
+    """
+    state, record = tx.state, tx.state.record
+    if record is None or record.identity != tx.identity:  # mutant: R16c
+        return Unverified(tx.view)
+    if request.generation not in ("", record.generation):
+        return Refused(Rule.OTHER_GENERATION, tx.view)
+    holder = state.members.get(request.id)
+    known = holder if holder and holder.token in (request.token, *request.earlier_tokens) else None
+    reverted = None
+    if not are_compatible(request.scheme, record.scheme):  # mutant: R35
+        seen = snapshot(state, tx.now_ms, tx.identity)
+        reverted = reverted_version(
+            seen, request.scheme, node_id=request.id, observes=request.observes
+        )
+        if reverted is None or not has_formed(record):
+            return _refuse_release(tx, request, Rule.OTHER_SCHEME, known)
+        record = without_reverted(record, request.scheme)
+    level_rule = violated_level_rule(record.level, request.lowest_level, request.highest_level)
+    if level_rule:
+        return _refuse_release(tx, request, level_rule)
+    # mutant: name
+    if holder is not None and known is None and not tx.has_freed_name(holder):
+        return Refused(Rule.NAME_TAKEN, tx.view, other=holder)
+    if known is not None and known.token == request.token and request.number <= known.number:
+        return Conflict(tx.view)
+    tombstone = state.excluded.get(request.id)
+    if tombstone is not None and tombstone.token == request.token:
+        return Refused(Rule.EXCLUDED, tx.view, tombstone=tombstone)
+    entry = decide_admission(record, request.installed, request.lowest, is_member=known is not None)
+    is_too_old = entry.rule == Rule.INSTALLED_BELOW_ACTING and _never_operated(request, known)
+    if entry.membership is None or is_too_old:
+        return _refuse_release(tx, request, entry.rule, known)
+    if reverted is not None:
+        tx.forget_versions(reverted)
+        revision = record.revision + 1
+        record = replace(record, revision=revision, floor_revision=revision)
+        tx.write(record, HistoryKind.FORGOTTEN, request.id, str(reverted))
+    tx.keep_scheme(request.scheme)
+    member = _admitted_member(tx, request, known, entry.membership)
+    return _register(tx, holder, member, entry.rule)
+
+
+def _never_operated(request: Admit, known: Member | None) -> bool:
+    """True for a new node that was on standby until the store could judge its release."""
+    is_standby = known is not None and known.membership is MembershipState.STANDBY
+    return is_standby and not request.generation
+
+
+def _refuse_release(
+    tx: Transaction, request: Admit, rule: str, known: Member | None = None
+) -> Reply:
+    """Refuse a node for its release, and leave a note for `why`, since it becomes no member."""
+    if _never_operated(request, known):
+        tx.remove_member(request.id)
+    last, installed, times = tx.state.refused_release, str(request.installed), 1
+    if last is not None and last.installed == installed and tx.now_ms < last.at_ms + REFUSAL_MS:
+        times += last.times
+    tx.state.refused_release = RefusedRelease(request.id, installed, rule, times, tx.now_ms)
+    return Refused(rule, tx.view)
+
+
+def _register(tx: Transaction, holder: Member | None, member: Member, rule: str) -> Reply:
+    """Store an admitted member in the place of `holder`, which had its name before."""
+    state, refused = tx.state, tx.state.refused_release
+    if refused is not None and refused.installed == str(member.installed) and not rule:
+        state.refused_release = None
+    state.excluded.pop(member.id, None)  # a later incarnation has taken the name
+    if member.has_woken:  # it was only frozen or cut off
+        state.crashes = tuple(crash for crash in state.crashes if crash.id != member.id)
+    elif holder is not None and holder.token != member.token:
+        tx.note_crash(holder)
+    tx.replace_member(holder, member)
+    acknowledged = member.acknowledged_revision
+    return Admitted(member.incarnation, member.membership, rule, acknowledged, tx.view)
+
+
+def _admitted_member(
+    tx: Transaction, request: Admit, known: Member | None, member_state: MembershipState
+) -> Member:
+    state = tx.state
+    assert state.record is not None
+    again = known is not None and known.token == request.token
+    if again:
+        assert known is not None
+        incarnation = known.incarnation
+    else:
+        state.incarnations = tx.next_number(max(state.incarnations, request.incarnation))
+        incarnation = state.incarnations
+    keeps_state = (
+        again and known is not None and known.membership is member_state is MembershipState.SERVING
+    )
+    acknowledged_revision = state.record.revision
+    if again and known is not None and known.operating is not None:  # mutant: R37 again
+        acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
+    return Member(
+        id=request.id,
+        incarnation=incarnation,
+        token=request.token,
+        installed=request.installed,
+        lowest=request.lowest,
+        membership=member_state,
+        acknowledged_revision=acknowledged_revision,
+        operating=known.operating if keeps_state and known else None,
+        operating_revision=known.operating_revision if keeps_state and known else 0,
+        failure=known.failure if keeps_state and known else "",
+        turn_progress=known.turn_progress if known else None,
+        health=(known.health if keeps_state and known else request.health),
+        preparation=known.preparation if keeps_state and known else None,
+        number=request.number,
+        lease_ms=request.lease_ms,
+        check_in_ms=request.check_in_ms,
+        lease_until_ms=tx.now_ms + request.lease_ms if request.lease_ms else 0,
+        address=request.address,
+        gossip=request.gossip,
+        loopback=request.loopback,
+        zone=request.zone,
+        labels=request.labels,
+        collections=request.collections,
+        steps=request.steps,
+        lowest_level=request.lowest_level,
+        highest_level=request.highest_level,
+        release=request.release,
+        prepares=request.prepares,
+        bake_ms=request.bake_ms,
+        ephemeral=request.ephemeral,
+        observes=request.observes,
+        listed=request.listed,
+        process=request.process,
+        has_woken=known.has_woken
+        if again and known
+        else request.ephemeral and request.incarnation > 0,
+        joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
+        changed_at_ms=tx.now_ms,
+        health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,
+    )
+
+
+def report(tx: Transaction, request: Report) -> Reply:
+    """Store what a member reports about itself, such as its versions, and renew its lease.
+
+    The reply is `Done`, or says why the report was not stored, for example that the node is no
+    longer a member.
+    """
+    record = tx.state.record
+    if record is None or record.identity != tx.identity:
+        return Unverified(tx.view)
+    if request.generation != record.generation:
+        return Refused(Rule.OTHER_GENERATION, tx.view)
+    known = tx.state.members.get(request.id)
+    if known is None or known.incarnation != request.incarnation:  # mutant: R9
+        return NotMember(tx.view, tx.state.excluded.get(request.id))
+    if request.number <= known.number:  # it arrives late; mutant: late
+        return Conflict(tx.view)
+    member = replace(  # mutant: R31r, R31s
+        known,
+        number=request.number,
+        installed=request.installed,
+        lowest=request.lowest,
+        membership=_reported_membership(known, request),
+        acknowledged_revision=request.acknowledged_revision,
+        operating=request.operating,
+        operating_revision=request.operating_revision,
+        delays_ms=request.delays_ms,
+        process=request.process,
+        failure=request.failure,
+        turn_progress=request.turn_progress,
+        health=request.health,
+        preparation=request.preparation,
+        health_since_ms=tx.health_since_ms(known, request.health),
+        lease_until_ms=tx.now_ms + known.lease_ms if known.lease_ms else 0,
+        checked_in_at_ms=tx.now_ms if known.check_in_ms else known.checked_in_at_ms,
+    )
+    if _is_unchanged(member, known):
+        tx.state.members[request.id] = member  # the master reads these times when it needs them
+    else:
+        tx.put_member(replace(member, changed_at_ms=tx.now_ms))
+    return Done(tx.view)
+
+
+def _reported_membership(known: Member, request: Report) -> MembershipState:
+    """Return the state (such as serving or away) to store for a member that has sent a report.
+
+    Usually that is the reported state. But a serving member whose installed or lowest supported
+    version has changed is put on standby: it may not serve until it is admitted again (R31).
+    """
+    same = (request.installed, request.lowest) == (known.installed, known.lowest)
+    stands_by = request.membership is MembershipState.SERVING and not same
+    return MembershipState.STANDBY if stands_by else request.membership
+
+
+def _is_unchanged(member: Member, known: Member) -> bool:
+    """True if a member's report has changed nothing but the times of its lease and its check-in.
+
+    `known` is the stored member before the report, and `member` is the same member after it. The
+    report's sequence number is ignored.
+    """
+    if not same_text(member.installed, known.installed):
+        return False
+    return member == replace(
+        known,
+        lease_until_ms=member.lease_until_ms,
+        checked_in_at_ms=member.checked_in_at_ms,
+        number=member.number,
+    )
+
+
+def leave(tx: Transaction, request: Leave) -> Reply:
+    """Remove a member at its own request.
+
+    If the request has a `linger_ms`, the member stops serving but stays registered for that long,
+    so that the acting version cannot rise before its successor has joined.
+    """
+    record = tx.state.record
+    if record is None or request.generation != record.generation:
+        return Unverified(tx.view)
+    known = tx.state.members.get(request.id)
+    if known is None or known.incarnation != request.incarnation:
+        return NotMember(tx.view)
+    if request.has_failed:
+        tx.note_crash(known)
+    if request.linger_ms:
+        lingering = replace(
+            known,
+            membership=MembershipState.STANDBY,
+            operating=None,
+            lease_ms=request.linger_ms,
+            lease_until_ms=tx.now_ms + request.linger_ms,
+            changed_at_ms=tx.now_ms,
+        )
+        tx.put_member(lingering)
+    else:
+        tx.remove_member(request.id)
+    why, is_routine = f"installed {known.installed}", known.ephemeral or request.linger_ms > 0
+    tx.add_history(HistoryKind.LEFT, request.id, why, record, is_routine=is_routine)
+    return Done(tx.view)
+
+
+def exclude(tx: Transaction, request: Exclude) -> Reply:
+    """Remove a member by force, so that the cluster no longer waits for it.
+
+    Unless the request confirms that the member's process has stopped, it is refused until the
+    membership has expired (its lease has ended).
+    """
+    state, record = tx.state, tx.state.record
+    if record is None:
+        return Unverified(tx.view)
+    # Members first get time to restore the store (R16).
+    if record.identity != tx.identity and tx.is_quarantined:
+        return Unverified(tx.view)
+    untrusted = tx.untrusted_reply(request) if request.token else None
+    if untrusted is not None:
+        return untrusted
+    known = state.members.get(request.id)
+    if known is None:
+        return NotMember(tx.view, state.excluded.get(request.id))
+    if known.incarnation != request.incarnation:  # R2: it came back meanwhile; mutant: R2b
+        return Conflict(tx.view)
+    rule = "" if request.confirm_stopped else _exclusion_rule(tx, known, request)
+    if rule:
+        return Refused(rule, tx.view, other=known)
+    tx.remove_member(request.id)
+    if request.token:
+        tx.note_crash(known)
+    for old in [
+        tombstone
+        for tombstone in state.excluded.values()
+        if tx.now_ms - tombstone.at_ms > (_BY_LEASE_MS if tombstone.by_lease else TOMBSTONE_MS)
+    ]:
+        del state.excluded[old.id]
+    state.excluded[request.id] = Tombstone(
+        request.id,
+        known.incarnation,
+        known.token,
+        request.by,
+        request.reason,
+        tx.now_ms,
+        by_lease=bool(request.token),
+    )
+    tx.broadcasts.append(MemberExcluded(request.id, known.incarnation))
+    why = f"{request.id}: {request.reason}"
+    is_routine = known.ephemeral and bool(request.token)
+    if record.data_layout.is_own_store:
+        tx.add_history(HistoryKind.EXCLUDED, request.by, why, record, is_routine=is_routine)
+    else:  # a newer record makes the master update all partitions (R38)
+        last = (record.era, state.members_revision)
+        changed = replace(record, revision=record.revision + 1, exclusion=last)
+        tx.write(changed, HistoryKind.EXCLUDED, request.by, why, is_routine=is_routine)
+    return Done(tx.view)
+
+
+def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
+    """Return why a member that may still run cannot be removed by force, or "" if it can.
+
+    The result is the name of the violated rule. Removal is safe only once the member's lease, the
+    time until which it may serve without contacting the store, has ended. For a member without a
+    lease, it is never safe.
+    """
+    if known.lease_ms == 0:
+        return Rule.MAY_BE_ALIVE
+    if request.token and known.lease_until_ms != request.lease_until_ms:  # mutant: R2e
+        return Rule.LEASE_RUNS
+    if tx.now_ms < known.lease_until_ms:  # mutant: R7
+        return Rule.LEASE_RUNS
+    return ""

@@ -1,0 +1,256 @@
+"""Requests to convert shared data from older formats.
+
+Theory of operation: a converter takes a share of a collection (some documents in older formats),
+converts them outside the store, and returns them with its next request. A document is written only
+if it still has the format and stamp (a number that changes with each write) with which it was read
+(R28). So each document is converted exactly once, and concurrent writes of the application are
+kept.
+
+The saved position of the conversion advances in the transaction that writes a share, so it is never
+ahead of the work. That position only says where to continue. Whether everything is converted is
+known from the counters, which every write maintains, and from a final scan by the master, the
+audit.
+
+If a scan and the counters disagree, the scan is right. The store refuses new writes in older
+formats (R8), so no older document can appear in the part that was already scanned, unless the
+server process changes. A complete pass without any older document therefore corrects the counters,
+and so does an audit that finds one. For the same reason, a new master can continue its
+predecessor's audit, if that audit began after all members had confirmed the acting version.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store.documents import is_expired, purge, read_page, stale_reply
+from peerupgrade.adapters.memory_store.state import Checkpoint, CollectionState, Pass, Transaction
+from peerupgrade.core.messages.replies import (
+    Audited,
+    Conflict,
+    Fenced,
+    NoShare,
+    NothingToConvert,
+    Reply,
+    Resolved,
+    Share,
+    Unverified,
+)
+from peerupgrade.core.messages.requests import Audit, Conversion, Convert, Resolve, StoredDocument
+from peerupgrade.core.model.collections import Parked
+from peerupgrade.core.model.history import HistoryKind
+
+PARKED_MAX = 1000  # more failures mean that the codec is broken, not the documents
+
+
+def convert(tx: Transaction, request: Convert) -> Reply:
+    """Write a batch of converted documents, save the progress, and return the next batch.
+
+    After the acting version has risen, a node repeats this request to convert one collection of
+    shared data to the new format. If there is no batch for the node, the reply says why: for
+    example, nothing is left, or another node has reserved the work.
+    """
+    refused = stale_reply(tx, request.origin)
+    if refused is not None:
+        return refused
+    record = tx.state.record
+    assert record is not None
+    # Conversion needs all members to have switched, and a store that has lost no writes.
+    if not record.is_converting or record.identity != tx.identity:  # R13, R16; mutant: R28b
+        return NothingToConvert()
+    collection = tx.state.collections.get(request.collection)
+    if collection is None:
+        return NoShare("done")
+    purge(tx, collection)
+    checkpoint = _checkpoint(tx, collection.checkpoint, record.raised_revision)
+    converted = sum(
+        _write_converted(tx, collection, request.target, result) for result in request.results
+    )
+    checkpoint = collection.checkpoint = replace(
+        checkpoint, converted=checkpoint.converted + converted
+    )
+    mine = (checkpoint.converter, checkpoint.incarnation) == (
+        request.origin.id,
+        request.origin.incarnation,
+    )
+    if not mine and tx.now_ms < checkpoint.until_ms:
+        return NoShare("taken", checkpoint.until_ms - tx.now_ms)
+    if not all(_is_processed(collection, result) for result in request.results):
+        return NoShare("full")
+    if request.share_start == checkpoint.cursor:
+        checkpoint = collection.checkpoint = _advanced(collection, checkpoint, request)
+    older = sum(_older_counts(collection, request.target).values())
+    if older <= len(collection.parked):
+        return NoShare("done")
+    return _next_share(tx, collection, checkpoint, request)
+
+
+def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int) -> Checkpoint:
+    """Return the progress from which a conversion of documents to a new format continues.
+
+    The conversion starts over whenever the acting version has changed, and its scan returns to the
+    first document if the store's server process was replaced. `known` is the saved progress, if
+    any. `raised_revision` is the number of the state change that set the current acting version.
+    """
+    if known is None or known.raised_revision != raised_revision:
+        return Checkpoint(raised_revision, tx.identity, started_at_ms=tx.now_ms)
+    if known.identity != tx.identity:
+        return replace(known, identity=tx.identity, cursor="0", older=False)
+    return known
+
+
+def _unchanged_document(collection: CollectionState, result: Conversion) -> StoredDocument | None:
+    """Return the stored document that `result` was converted from, if it is still unchanged.
+
+    Return None if the document was overwritten or deleted since it was read for the conversion.
+    """
+    document = collection.documents.get(result.key)
+    # mutant: R28
+    same = document is not None and (document.format, document.stamp) == (
+        result.format,
+        result.stamp,
+    )
+    return document if same else None
+
+
+def _write_converted(
+    tx: Transaction, collection: CollectionState, target: str, result: Conversion
+) -> bool:
+    """Store a converted document, or note that its conversion has failed.
+
+    Return True if the document was stored. One that has changed since it was read is left as it is,
+    so that the newer write is kept (R28). `target` is the document's new format.
+    """
+    document = _unchanged_document(collection, result)
+    if document is None:
+        return False
+    if result.error:
+        if len(collection.parked) < PARKED_MAX:
+            collection.parked[result.key] = Parked(result.format, result.error, tx.now_ms)
+        return False
+    collection.store(result.key, replace(document, format=target, payload=result.payload))
+    return True
+
+
+def _is_processed(collection: CollectionState, result: Conversion) -> bool:
+    """Return whether the conversion may move past a document without losing track of it.
+
+    The result is False only if the document failed to convert, has not changed since, and is
+    missing from the list of failures because that list was full.
+    """
+    return (
+        not result.error
+        or result.key in collection.parked
+        or _unchanged_document(collection, result) is None
+    )
+
+
+def _advanced(collection: CollectionState, checkpoint: Checkpoint, request: Convert) -> Checkpoint:
+    """Return the position from which a conversion of documents continues after a batch.
+
+    At the end of the collection, the conversion returns to the first document. If that whole pass
+    has found nothing to convert, the collection's counts of documents in older formats are
+    corrected, so that they include only the documents whose conversion has failed.
+    """
+    if request.share_end != "0":
+        return replace(checkpoint, cursor=request.share_end)
+    if not checkpoint.older:  # a complete pass has found no older document
+        for format_ in _older_counts(collection, request.target):
+            real = sum(parked.format == format_ for parked in collection.parked.values())
+            collection.count(format_, real - collection.counts[format_])
+    return replace(checkpoint, cursor="0", older=False)
+
+
+def _older_counts(collection: CollectionState, target: str) -> dict[str, int]:
+    return {format_: n for format_, n in collection.counts.items() if format_ != target}
+
+
+def _next_share(
+    tx: Transaction, collection: CollectionState, checkpoint: Checkpoint, request: Convert
+) -> Share:
+    """Return the next batch of documents to convert, and reserve it for the requesting node."""
+    next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
+    share = tuple(
+        (key, document)
+        for key, document in page
+        if document.format != request.target
+        and key not in collection.parked
+        and not is_expired(tx, document)
+    )
+    collection.checkpoint = replace(  # mutant: R28c
+        checkpoint,
+        older=checkpoint.older or bool(share),
+        converter=request.origin.id,
+        incarnation=request.origin.incarnation,
+        until_ms=tx.now_ms + request.lease_ms,
+    )
+    return Share(checkpoint.cursor, next_cursor, share)
+
+
+def audit(tx: Transaction, request: Audit) -> Reply:
+    """Check the next batch of a collection's documents for formats that are not converted yet.
+
+    The master repeats this request until a whole scan has found no document in an older format. The
+    reply says whether that is so, and how many unconverted documents this batch has.
+    """
+    state, record = tx.state, tx.state.record
+    # A newer master has taken over (R1).
+    if record is None or tx.is_fenced(request.epoch, request.token):
+        return Fenced(tx.view)
+    if record.identity != tx.identity:  # the store may have lost writes (R16)
+        return Unverified(tx.view)
+    collection = state.collections.get(request.collection, CollectionState())
+    purge(tx, collection)
+    checkpoint, now = collection.audit, Pass(record.raised_revision, tx.identity)
+    if checkpoint is None or (checkpoint.raised_revision, checkpoint.identity) != (
+        now.raised_revision,
+        now.identity,
+    ):
+        checkpoint = now
+    if checkpoint.ended:
+        return Audited(True, 0)
+    next_cursor, page = read_page(collection, checkpoint.cursor, request.count)
+    older = [
+        document.format
+        for _, document in page
+        if document.format != request.target and not is_expired(tx, document)
+    ]
+    for format_ in set(older) - set(collection.counts):
+        collection.count(format_, older.count(format_))
+    # Until all members have switched, older documents could still appear behind the scan (R13).
+    if not record.is_settled:  # mutant: R13a
+        return Audited(False, len(older))
+    collection.audit = (
+        now if older else replace(checkpoint, cursor=next_cursor, ended=next_cursor == "0")
+    )
+    return Audited(collection.audit.ended, len(older))
+
+
+def resolve(tx: Transaction, request: Resolve) -> Reply:
+    """Retry, skip or delete documents that could not be converted, as an operator has decided.
+
+    The reply says how many documents were affected.
+    """
+    record = tx.state.record
+    if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
+        return Unverified(tx.view)
+    if record.repartition is not None:  # mutant: R39 resolved
+        return Conflict(tx.view)
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    keys = [key for key in collection.parked if request.key in ("", key)]
+    for key in keys:
+        if request.action == "retry":
+            del collection.parked[key]
+            continue
+        stored = collection.drop(key)
+        if request.action == "skip" and stored is not None:
+            collection.skipped[key] = stored
+    count = len(keys) + request.done
+    if count:
+        what = request.key or f"{count} records"
+        tx.add_history(
+            f"{HistoryKind.PARKED} {request.action}",
+            request.by,
+            f"{request.collection}/{what}",
+            record,
+        )
+    return Resolved(count)

@@ -1,0 +1,230 @@
+"""Requests that change the cluster's state: operators' commands and the master's decisions."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store.state import Transaction
+from peerupgrade.core.messages.replies import (
+    Claimed,
+    Conflict,
+    Done,
+    Fenced,
+    Refused,
+    Reply,
+    Unverified,
+)
+from peerupgrade.core.messages.requests import (
+    Claim,
+    Commit,
+    ReleaseHold,
+    SetBake,
+    SetDowngrade,
+    SetFreezes,
+    SetHold,
+    SetRepartition,
+    SetRollout,
+)
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.snapshot import RefusedCommit
+
+_DRAWN_GAPS = 1000  # between epochs that two servers may assign at the same time
+
+
+def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
+    """Set or end a hold.
+
+    If the request's `kind` is "pause", pause or resume the conversion of shared data instead.
+    """
+    record = tx.state.record
+    if record is None or record.identity != tx.identity:
+        return Unverified(tx.view)
+    pauses = request.kind == "pause"
+    if isinstance(request, ReleaseHold):
+        if (record.pause if pauses else record.hold) is None:
+            return Refused(f"no_{request.kind}", tx.view)
+        hold, kind = None, HistoryKind.RESUMED if pauses else HistoryKind.RELEASED
+    else:
+        hold = Hold(request.by, request.reason, tx.now_ms, request.until_ms)
+        kind = HistoryKind.PAUSED if pauses else HistoryKind.HELD
+    new = replace(record, pause=hold) if pauses else replace(record, hold=hold)
+    tx.write(replace(new, revision=record.revision + 1), kind, request.by, request.reason)
+    return Done(tx.view)
+
+
+def write_command(
+    tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
+) -> Reply:
+    """Store an operator's command, such as the start of an upgrade, in the cluster's state.
+
+    The sender has validated the command against a copy of that state. If the state has changed
+    since, nothing is stored, and the reply is `Conflict`.
+    """
+    record = tx.state.record
+    if record is None or record.identity != tx.identity:
+        return Unverified(tx.view)
+    if request.revision != record.revision:  # mutant: R2t
+        return Conflict(tx.view)
+    if isinstance(request, SetRollout):
+        new = replace(record, rollout=request.rollout)
+    elif isinstance(request, SetFreezes):
+        new = replace(record, freezes=request.freezes)
+    elif isinstance(request, SetBake):
+        new = replace(
+            record,
+            bake=request.bake,
+            level_bake=request.level_bake,
+            schema_bakes=request.schema_bakes,
+            rollout=request.rollout,
+        )
+    elif isinstance(request, SetRepartition):
+        new = replace(record, repartition=request.repartition)
+    else:
+        new = replace(record, downgrade=request.downgrade)
+    new = replace(new, revision=record.revision + 1)
+    tx.write(new, request.kind, request.by, request.reason)
+    return Done(tx.view)
+
+
+def _drawn_gap(token: str) -> int:
+    """Derive a small pseudo-random number from the random token that identifies a master.
+
+    The result is added to the number of the new master's term (its epoch), so that two servers are
+    unlikely to assign the same epoch. The script `claim.lua` uses the same formula.
+    """
+    drawn = 0
+    for byte in token.encode():
+        drawn = (31 * drawn + byte) % _DRAWN_GAPS
+    return drawn
+
+
+def claim(tx: Transaction, request: Claim) -> Reply:
+    """Make the node that holds the election lock the master, and give it a new, higher number.
+
+    That number, the epoch, is a fencing token: the store refuses decisions that carry an older one
+    (R1). Just after a failover, the old and the new server may both be assigning epochs. So until
+    the store has been checked for lost writes, a pseudo-random amount is added, which makes equal
+    epochs unlikely.
+    """
+    state, record = tx.state, tx.state.record
+    if record is None or (tx.identity not in (record.identity, state.unverified_identity)):
+        return Unverified(tx.view)  # R30: the store may have forgotten the newest epochs
+    if state.lock.token != request.token or tx.now_ms >= state.lock.until_ms:
+        return Refused(Rule.NOT_HELD, tx.view)
+    if state.master_token != request.token:
+        state.master_token = request.token
+        known = max(record.epoch, request.epoch_floor)
+        epoch = tx.next_number(known)
+        if record.identity != tx.identity:
+            epoch = tx.skip_forgotten_numbers(known, record) + _drawn_gap(request.token)
+        else:
+            _note_overdue(tx, record)
+        is_routine = request.id in state.members and state.members[request.id].ephemeral
+        claimed = replace(record, epoch=epoch, master=request.id)
+        tx.write(claimed, HistoryKind.MASTER, request.id, is_routine=is_routine)
+        record = state.record
+        assert record is not None
+    return Claimed(record.epoch, tx.view)
+
+
+def _note_overdue(tx: Transaction, record: ClusterRecord) -> None:
+    """Note the leases and the bake time that a new master is the first to find ended.
+
+    That master waits a while before it acts on them, and its successors continue the wait.
+    """
+    state = tx.state
+    for member in state.members.values():
+        if member.missed_at_ms < member.lease_until_ms <= tx.now_ms:
+            state.members[member.id] = replace(member, missed_at_ms=tx.now_ms)
+    if record.bake is not None and state.bake_due_ms < record.bake.ends_at_ms <= tx.now_ms:
+        state.bake_due_ms = tx.now_ms
+
+
+def commit(tx: Transaction, request: Commit) -> Reply:
+    """Store a decision of the master, which is a new state of the cluster.
+
+    The write is refused if the cluster's state or its members have changed since the master read
+    them.
+    """
+    state, record = tx.state, tx.state.record
+    if record is None or record.generation != request.record.generation:
+        return Unverified(tx.view)
+    if tx.is_fenced(request.epoch, request.token):  # a newer master has taken over (R1)
+        return Fenced(tx.view)
+    if request.repair:
+        if tx.is_quarantined:  # members may still be restoring the store (R16)
+            return Unverified(tx.view)
+    elif record.identity != tx.identity:
+        return Unverified(tx.view)
+    # R2: nothing that the decision was made from may have changed.
+    # mutant: R2
+    if (request.revision, request.members_revision) != (record.revision, state.members_revision):
+        return Conflict(tx.view)
+    new = request.record
+    rule = _violated_rule(tx, record, new)
+    if rule:
+        last = state.refused_commit
+        since_ms = last.since_ms if last and last.revision == record.revision else tx.now_ms
+        state.refused_commit = RefusedCommit(
+            request.kind, rule, record.revision, since_ms, tx.now_ms
+        )
+        return Refused(rule, tx.view)
+    revision = record.revision + 1
+    verification = state.quarantine_until_ms if request.repair else record.verification
+    new = replace(
+        new, revision=revision, epoch=record.epoch, identity=tx.identity, verification=verification
+    )
+    new = replace(new, scheme=record.scheme)  # a node may have extended the version list
+    if new.acting != record.acting:  # mutant: R8e
+        new = replace(new, raised_revision=revision, raised_at_ms=tx.now_ms)
+    if new.level != record.level:
+        new = replace(new, level_revision=revision)
+    if new.floor != record.floor:
+        new = replace(new, floor_revision=revision, floor_at_ms=tx.now_ms)
+    tx.write(new, request.kind, record.master, request.inputs, is_routine=request.is_routine)
+    return Done(tx.view)
+
+
+def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -> str:
+    """Return the name of the rule that forbids a change of the acting version, or else "".
+
+    `record` is the cluster's state before the change, and `new` is the state after it.
+    """
+    downgrades = new.downgrades != record.downgrades
+    if new.acting_order < record.acting_order:  # mutant: R3
+        return Rule.ACTING_LOWER
+    if new.level < record.level:  # mutant: R36d
+        return Rule.LEVEL_LOWER
+    if downgrades and not _is_requested_downgrade(record, new):  # mutant: R3d
+        return Rule.NO_DOWNGRADE
+    rises = record.acting is not None and new.acting != record.acting and not downgrades
+    if rises and record.hold is not None:  # mutant: R22
+        return Rule.HELD
+    if rises and (record.rollout_holds_raise or record.awaits_probation):  # mutant: bake store
+        return Rule.HELD_BY_ROLLOUT
+    allowed = record.formats_allowed if downgrades else new.formats_allowed
+    if allowed is not None and not _has_only_formats(tx, allowed):  # mutant: R2d
+        return Rule.NEWER_DOCUMENTS
+    return ""
+
+
+def _is_requested_downgrade(record: ClusterRecord, new: ClusterRecord) -> bool:
+    """True if the new state lowers the acting version exactly as an operator has requested.
+
+    The store must also already be refusing writes in formats that the lower version cannot read.
+    """
+    requested = record.downgrade
+    if requested is None or not requested.formats_enforced or new.downgrade is not None:
+        return False
+    if record.acting is None or new.acting is None or new.downgrades != record.downgrades + 1:
+        return False
+    return new.acting == requested.version and new.acting < record.acting
+
+
+def _has_only_formats(tx: Transaction, formats: tuple[str, ...]) -> bool:
+    """True if every document of shared data has one of these formats."""
+    collections = tx.state.collections.values()
+    return all(format_ in formats for collection in collections for format_ in collection.counts)

@@ -1,0 +1,191 @@
+"""Requests to read and write shared data.
+
+Theory of operation: a document consists of its format, a stamp and a payload that only the codec
+understands. A write names its writer and the acting version under which it was made (`Origin`). It
+is refused once either is outdated (R8), so the origin works as a fencing token. After every member
+has confirmed an acting version, no document in an older format can appear any more, not even from a
+delayed write. Conversions rely on that.
+
+Writes are accepted even while the store is being checked for lost writes. Lost writes are always
+the latest ones, so the remaining state existed at some time, and the write is checked against it.
+Nothing more is converted until that check has ended and every member has confirmed the acting
+version again. Refusing writes would only stop applications during the check.
+
+Before the acting version is lowered (`Downgrade`), writes in formats that the older version cannot
+read are refused. Writes that are delayed until after the downgrade are refused because their acting
+version is outdated. Newer formats are also refused while a release is only being tried out
+(`Probation`).
+
+An expired document counts as deleted, whether or not it has been removed yet. Every write removes a
+few expired documents, so the counters remain nearly exact.
+
+While documents are moved between the parts of the split shared data, the receiving part keeps
+deleted and expired ones. They prove that a copy which arrives later is outdated.
+"""
+
+from __future__ import annotations
+
+from peerupgrade.adapters.memory_store.state import DELETED, CollectionState, Transaction
+from peerupgrade.core.messages.replies import (
+    Fetched,
+    Mismatch,
+    Reply,
+    Scanned,
+    Stale,
+    Unmoved,
+    Written,
+)
+from peerupgrade.core.messages.requests import (
+    Delete,
+    Fetch,
+    Origin,
+    Put,
+    Scan,
+    StoredDocument,
+    Write,
+)
+
+PURGED_MAX = 20  # expired documents that one request removes, unless it says otherwise
+# No stamp of an earlier layout is used again. write.lua also skips those of lost writes.
+_STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
+
+
+def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
+    """Return the reply that refuses a write of shared data by an outdated node, or else None.
+
+    A node is outdated if its membership has ended, or if the acting version has changed since the
+    node prepared the write (R8).
+    """
+    record, is_partition = tx.state.record, tx.state.writers is not None
+    if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38
+        return Stale("fence")
+    if record is None or record.generation != origin.generation:
+        return Stale("member")
+    incarnation = tx.state.incarnation_of(origin.id)
+    if not incarnation or incarnation != origin.incarnation:  # mutant: R8b
+        return Stale("member")
+    if record.raised_revision != origin.raised_revision:  # mutant: R8
+        return Stale("acting")
+    return None
+
+
+def is_expired(tx: Transaction, document: StoredDocument) -> bool:
+    """True if a document of shared data has an expiry time that the store's clock has reached."""
+    return 0 < document.expires_at_ms <= tx.now_ms
+
+
+def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) -> None:
+    """Remove up to `most` expired documents, those that expired first.
+
+    Nothing is removed while documents are being moved here from other servers.
+    """
+    if tx.receives_documents:  # mutant: R39 expired
+        return
+    due = sorted(
+        (document.expires_at_ms, key)
+        for key, document in collection.documents.items()
+        if is_expired(tx, document)
+    )
+    for _, key in due[:most]:
+        collection.drop(key)
+
+
+def write(tx: Transaction, request: Write) -> Reply:
+    """Write or delete documents of one collection, all or none.
+
+    The reply is `Written`, or says why nothing was written: for example, the sender's acting
+    version is outdated, or a document has changed since the sender read it.
+    """
+    refused = stale_reply(tx, request.origin)
+    if refused is not None:
+        return refused
+    if tx.layout != request.layout:  # mutant: R39 layout
+        return Stale("layout")
+    if _writes_forbidden_format(tx, request):  # mutant: R8d
+        return Stale("acting")
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    purge(tx, collection, max(PURGED_MAX, 2 * len(request.changes)))  # more than it adds
+    for index, change in enumerate(request.changes):
+        known = collection.documents.get(change.key)
+        # mutant: R39 expected
+        if known is None and change.expect is not None and tx.receives_documents:
+            return Unmoved(index)
+        stamp = known.stamp if known is not None and not is_expired(tx, known) else 0
+        if change.expect not in (None, stamp):
+            return Mismatch(index, stamp)
+    written = Written(tuple(_change(tx, collection, change) for change in request.changes))
+    if collection.last_stamp or collection.documents:
+        tx.state.collections[request.collection] = collection
+    return written
+
+
+def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
+    """True if a write uses a data format that the cluster forbids at present as too new.
+
+    The formats of a newer release are forbidden during a downgrade, and while that release is only
+    being tried out.
+    """
+    record = tx.state.record
+    return record is not None and any(
+        isinstance(change, Put) and record.refuses_format(change.format)
+        for change in request.changes
+    )
+
+
+def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) -> int:
+    if isinstance(change, Delete):
+        collection.drop(change.key)
+        if tx.receives_documents:  # mutant: R39 deleted
+            collection.documents[change.key] = DELETED
+        return 0
+    collection.last_stamp = max(collection.last_stamp, tx.layout * _STAMPS_PER_LAYOUT) + 1
+    expires_at_ms = tx.now_ms + change.ttl_ms if change.ttl_ms else 0
+    document = StoredDocument(change.format, collection.last_stamp, change.payload, expires_at_ms)
+    collection.store(change.key, document)
+    return document.stamp
+
+
+def fetch(tx: Transaction, request: Fetch) -> Fetched:
+    """Read documents of one collection of shared data by their keys.
+
+    The reply has one entry for each key, which is None if the document is missing or has expired.
+    """
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    documents = [collection.documents.get(key) for key in request.keys]
+    expired = tuple(
+        at for at, document in enumerate(documents) if document and is_expired(tx, document)
+    )
+    there = (None if at in expired else document for at, document in enumerate(documents))
+    return Fetched(tuple(there), expired)
+
+
+def scan(tx: Transaction, request: Scan) -> Scanned:
+    """Read the next page of documents from a collection.
+
+    The request's cursor says where the page begins. The reply also has the cursor of the following
+    page, which is "0" at the end.
+    """
+    collection = tx.state.collections.get(request.collection, CollectionState())
+    cursor, page = read_page(collection, request.cursor, request.count)
+    return Scanned(
+        cursor,
+        tuple(
+            (key, document)
+            for key, document in page
+            if request.expired or not is_expired(tx, document)
+        ),
+    )
+
+
+def read_page(
+    collection: CollectionState, cursor: str, count: int
+) -> tuple[str, list[tuple[str, StoredDocument]]]:
+    """Return the cursor for the next page, and up to `count` documents after `cursor`.
+
+    The cursor "0" begins a scan, and is returned at its end. Every other cursor is a dot followed
+    by the last key that was returned.
+    """
+    after = cursor[1:] if cursor != "0" else None
+    keys = sorted(key for key in collection.documents if after is None or key > after)
+    page = [(key, collection.documents[key]) for key in keys[:count]]
+    return (f".{keys[count - 1]}" if len(keys) > count else "0"), page

@@ -1,0 +1,75 @@
+"""Requests to save the progress of hooks: the application's once-per-upgrade functions.
+
+Theory of operation: a hook is application code, so the store cannot keep a former master's hook
+from changing other systems. But only the newest master can save a checkpoint or report success
+(R1), only while the hook is due (R13), and never again after it has succeeded. So a superseded
+master is stopped at its next save, and the new master continues from the last checkpoint.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store.state import Transaction
+from peerupgrade.core.messages.replies import Conflict, Done, Fenced, Refused, Reply, Unverified
+from peerupgrade.core.messages.requests import SaveHook, SkipMigration
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.hooks import HookPhase, HookState
+from peerupgrade.core.model.rules import Rule
+
+
+def save_hook(tx: Transaction, request: SaveHook) -> Reply:
+    """Save the progress of a hook.
+
+    The save is refused if that master was replaced, if this hook is not supposed to run at this
+    point of the upgrade, or if the hook has already succeeded.
+    """
+    state, record = tx.state, tx.state.record
+    if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
+        return Fenced(tx.view)
+    if record.identity != tx.identity:  # the store may have lost writes (R16)
+        return Unverified(tx.view)
+    saved = HookState(
+        request.phase,
+        request.version,
+        request.name,
+        request.checkpoint,
+        request.done,
+        request.total,
+        started_at_ms=tx.now_ms,
+        saved_at_ms=tx.now_ms,
+        finished=request.finished,
+        failure=request.failure,
+        number=request.number,
+        has_failed=bool(request.failure),
+    )
+    known = state.steps.get(saved.key)
+    due = record.job is not None and record.job.covers(request.phase, request.version)
+    if not due or record.is_job_paused:  # mutant: R13s
+        return Refused(Rule.HOOK_NOT_DUE, tx.view)
+    if known is not None:
+        if known.finished:  # mutant: step once
+            return Refused(Rule.HOOK_FINISHED, tx.view)
+        if request.number <= known.number:  # it arrives late; mutant: step late
+            return Conflict(tx.view)
+        has_failed = saved.has_failed or known.has_failed
+        saved = replace(saved, started_at_ms=known.started_at_ms, has_failed=has_failed)
+    state.steps[saved.key] = saved
+    return Done(tx.view)
+
+
+def skip_migration(tx: Transaction, request: SkipMigration) -> Reply:
+    """Mark a migration that has begun as finished, so that no master of any release repeats it.
+
+    Its checkpoint stays, so it forbids a downgrade just as it did before.
+    """
+    state, record = tx.state, tx.state.record
+    if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
+        return Unverified(tx.view)
+    known = state.steps.get(HookState(HookPhase.MIGRATION, request.version, request.name).key)
+    if known is None or known.finished:
+        return Refused(Rule.NO_MIGRATION, tx.view)
+    state.steps[known.key] = replace(known, finished=True, failure="")
+    kind = f"{HistoryKind.MIGRATION_SKIPPED} {request.version} {request.name}"
+    tx.add_history(kind, request.by, request.reason, record)
+    return Done(tx.view)

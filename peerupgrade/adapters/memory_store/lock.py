@@ -1,0 +1,61 @@
+"""The lock that elects the master, on one in-memory server. Redlock combines several such locks."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from peerupgrade.adapters.memory_store.state import LockState, StoreState
+from peerupgrade.core.messages.broadcasts import Broadcast, LockReleased, MasterHeartbeat
+from peerupgrade.core.messages.locks import (
+    AcquireLock,
+    ExtendLock,
+    LockReply,
+    LockRequest,
+    ReleaseLock,
+)
+
+
+def execute_lock(
+    lock: LockState,
+    request: LockRequest,
+    now_ms: int,
+    store: StoreState | None = None,
+    identity: str = "",
+) -> tuple[LockReply, list[Broadcast]]:
+    """Acquire, extend or release the master's lock on one in-memory server.
+
+    The node that holds this lock becomes the master. Return the reply, and what to broadcast: the
+    master's heartbeat after an extension, or a notice that the lock was released.
+
+    Args:
+        lock: The state of the lock, which is changed in place.
+        request: The request to carry out.
+        now_ms: The time on the server's clock.
+        store: The state of the store, if this server is also the store.
+        identity: Identifies the server process in that case.
+    """
+    held = bool(lock.token) and now_ms < lock.until_ms
+    match request:
+        case AcquireLock(token, ttl_ms):
+            if held and lock.token != token:
+                return LockReply(False, lock.until_ms - now_ms, lock.epoch), []
+            lock.token, lock.until_ms = token, now_ms + ttl_ms
+            return LockReply(True, 0, lock.epoch), []
+        case ExtendLock(token, ttl_ms, epoch):
+            if not held or lock.token != token:
+                return LockReply(False, 0, lock.epoch), []
+            lock.until_ms = now_ms + ttl_ms
+            lock.epoch = max(lock.epoch, epoch)
+            record = store.record if store else None
+            known = (record.epoch, record.revision) if record else (0, 0)
+            members_revision = store.members_revision if store else 0
+            members = len(store.members) if store else 0
+            heartbeat = MasterHeartbeat(epoch, *known, members_revision, ttl_ms, identity, members)
+            return LockReply(True, 0, lock.epoch), [heartbeat]
+        case ReleaseLock(token):
+            if not held or lock.token != token:
+                return LockReply(False, 0, lock.epoch), []
+            lock.token, lock.until_ms = "", 0
+            return LockReply(True, 0, lock.epoch), [LockReleased()]
+        case _:
+            assert_never(request)

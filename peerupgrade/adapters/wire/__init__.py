@@ -1,0 +1,39 @@
+"""Serialises the cluster's state and messages for the store, the disk and the network.
+
+`fields` is for the store and the disk. `packets`, `frames`, `keyring` and `packet_guards` are for
+gossip; import them by name.
+"""
+
+from peerupgrade.adapters.wire.fields import (
+    RESTORE_HINT,
+    RecordChange,
+    broadcast_from_text,
+    broadcast_to_text,
+    hook_from_fields,
+    member_from_fields,
+    member_to_fields,
+    persisted_from_bytes,
+    persisted_to_bytes,
+    record_from_fields,
+    record_to_fields,
+    request_to_fields,
+    slot_from_fields,
+    tombstone_from_fields,
+)
+
+__all__ = [
+    "RESTORE_HINT",
+    "RecordChange",
+    "broadcast_from_text",
+    "broadcast_to_text",
+    "hook_from_fields",
+    "member_from_fields",
+    "member_to_fields",
+    "persisted_from_bytes",
+    "persisted_to_bytes",
+    "record_from_fields",
+    "record_to_fields",
+    "request_to_fields",
+    "slot_from_fields",
+    "tombstone_from_fields",
+]

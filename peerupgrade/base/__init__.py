@@ -1,0 +1,1 @@
+"""Helpers that know nothing about upgrades: reading input, wording messages, and telemetry."""

@@ -1,0 +1,176 @@
+"""Reads the file that lists the clusters of a fleet, and asks each cluster for its state."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+from msgspec import Meta, Struct, field
+from msgspec.structs import replace
+
+from peerupgrade.api.certificates import own_certificate
+from peerupgrade.api.client import Client
+from peerupgrade.api.structs.status import Cluster
+from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.base.reading.texts import read_value, variable
+from peerupgrade.base.reading.toml_file import read_toml
+from peerupgrade.core.model.rollout_options import portable_options
+from peerupgrade.core.reasons.member_reasons import contraction_stuck
+from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
+
+_T = TypeVar("_T")
+
+
+class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One of several clusters to upgrade in order (a fleet), as the fleet's TOML file lists it.
+
+    Attributes:
+        name: The name shown in messages.
+        servers: The URLs of some of its nodes. The first that answers is asked.
+        token_file: A file with the token for the nodes' HTTP API. The default is the environment
+            variable `PEERUPGRADE_TOKEN`.
+        certificate: A file with the TLS certificate of its nodes, if no authority has signed that
+            certificate.
+        strategy: Options for this cluster's upgrade, which override those on the command line.
+    """
+
+    name: Annotated[str, Meta(min_length=1)]
+    servers: Annotated[tuple[str, ...], Meta(min_length=1)]
+    token_file: str = ""
+    certificate: str = ""
+    strategy: dict[str, Any] = field(default_factory=dict)
+
+    def clients(self) -> list[Client]:
+        """Return an API client for each of the cluster's listed nodes.
+
+        Raises:
+            ConfigError: The token cannot be read.
+        """
+        if self.token_file:
+            token = read_value(self.token_file, f"token_file of {self.name}")
+        else:
+            token = variable("PEERUPGRADE_TOKEN")
+        certificates = {"certificate": self.certificate, "client_certificate": own_certificate()}
+        return [Client(url, token, **certificates) for url in self.servers]
+
+    async def ask(self, question: Callable[[Client], Awaitable[_T]]) -> _T:
+        """Call `question` with a client for each listed node in turn, until one answers.
+
+        Raises:
+            PeerUpgradeError: The request failed, or no node has answered.
+        """
+        failure: PeerUpgradeError | None = None
+        for client in self.clients():
+            try:
+                return await question(client)
+            except (UnavailableError, NotFoundError) as error:
+                failure = error
+        assert failure is not None
+        raise failure
+
+
+class Fleet(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The contents of a fleet file, which lists clusters to upgrade one after the other.
+
+    Attributes:
+        clusters: The clusters, in the order in which they are upgraded.
+        soak_s: The seconds that each cluster must run the version before the next is upgraded.
+    """
+
+    clusters: Annotated[tuple[FleetCluster, ...], Meta(min_length=1)]
+    soak_s: Annotated[float, Meta(ge=0)] = 0.0
+
+
+def read_fleet(path: Path) -> Fleet:
+    """Read and validate the TOML file that lists the clusters of a fleet.
+
+    Raises:
+        ConfigError: The file is unreadable or invalid. The message says where.
+    """
+    table = read_toml(path, Fleet.__struct_fields__)
+    try:
+        fleet = msgspec.convert(table, Fleet)
+    except msgspec.ValidationError as error:
+        raise ConfigError(f"{path}: {error}", hint="see peerupgrade guide rollouts") from None
+    names = [cluster.name for cluster in fleet.clusters]
+    if len(set(names)) < len(names):
+        raise ConfigError(f"{path} has two clusters of one name", hint="rename one")
+    clusters = [
+        replace(cluster, strategy=portable_options(cluster.strategy)) for cluster in fleet.clusters
+    ]
+    return replace(fleet, clusters=tuple(clusters))
+
+
+class ClusterState(Struct, frozen=True):
+    """The state of one cluster, as `peerupgrade fleet status` shows it.
+
+    Attributes:
+        state: `unreachable`, `upgrading`, `paused`, `blocked` or `ready`.
+        members: How many members have each version installed.
+        note: What the cluster is waiting for, or why it does not answer.
+        ended_at_ms: When its last upgrade was completed.
+        now_ms: The current time, on the same clock as `ended_at_ms`.
+    """
+
+    name: str
+    state: str
+    acting: str | None = None
+    members: dict[str, int] = field(default_factory=dict)
+    note: str = ""
+    ended_at_ms: int | None = None
+    now_ms: int | None = None
+
+
+class FleetState(Struct, frozen=True):
+    """The JSON output of `fleet start` and `fleet status`, in the order of the fleet file."""
+
+    clusters: tuple[ClusterState, ...]
+
+
+async def state_of(cluster: FleetCluster) -> ClusterState:
+    """Ask a cluster of a fleet for its state, which is "unreachable" if it does not answer."""
+    state, _ = await read_cluster(cluster)
+    return state
+
+
+async def read_cluster(cluster: FleetCluster) -> tuple[ClusterState, Upgrade]:
+    """Return a cluster's state, and the report on its rollout from which that was derived."""
+
+    async def read(client: Client) -> tuple[Cluster, Upgrade, list[str]]:
+        upgrade = await client.upgrade()
+        waits = [
+            blocker.evidence
+            for blocker in upgrade.blockers
+            if not blocker.in_progress and blocker.code != contraction_stuck.code
+        ]
+        return await client.cluster(), upgrade, waits
+
+    try:
+        known, upgrade, waits = await cluster.ask(read)
+    except (UnavailableError, NotFoundError) as error:
+        return ClusterState(cluster.name, "unreachable", note=str(error)), Upgrade(live=False)
+    state, note = "ready", ""
+    rollout = upgrade.rollout
+    if known.live is False or upgrade.live is False:
+        state, note = "unreachable", known.note or upgrade.note
+    elif rollout is not None and rollout.pause is not None:
+        state, note = "paused", rollout.pause.reason
+    elif rollout is not None:
+        state, note = "upgrading", f"{rollout.done} of {rollout.total} nodes have {rollout.version}"
+    elif waits:
+        state, note = "blocked", waits[0]
+    elif known.upgrade is not None or not known.settled:
+        state, note = "upgrading", "all nodes have the version; the upgrade is being completed"
+    ended_ms = known.last_upgrade.ended_at_ms if known.last_upgrade is not None else None
+    summary = ClusterState(
+        cluster.name,
+        state,
+        known.acting,
+        known.members_by_installed,
+        note,
+        ended_ms,
+        known.now_ms,
+    )
+    return summary, upgrade

@@ -1,0 +1,1 @@
+"""Puts peerupgrade itself to the test: the simulator, its invariants, demo and load test."""

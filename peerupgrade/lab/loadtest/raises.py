@@ -1,0 +1,143 @@
+"""Measures how long a rise of the acting version (a raise) takes, stage by stage."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from peerupgrade.lab.loadtest.crowd import Crowd
+
+
+class RaiseStage(NamedTuple):
+    """One measured stage of a switch to a new acting version.
+
+    An example is the stage in which every node saves the version to disk. The stage ends when the
+    slowest node has recorded the event whose name is `mark`.
+
+    Attributes:
+        by_nodes: True if every node has work to do in this stage; False if only the store and the
+            master have.
+        after_switch: Whether the stage begins when all nodes already use the new version.
+    """
+
+    name: str
+    mark: str
+    text: str
+    by_nodes: bool = False
+    after_switch: bool = False
+
+
+STAGES = (
+    RaiseStage("store", "admitted", "the store records the last node's upgrade"),
+    RaiseStage("master_sees", "saw", "the master learns of it"),
+    RaiseStage("floor", "asks for raised", "every node acknowledges the coming version", True),
+    RaiseStage("commit", "committed raised", "the master commits the new version"),
+    RaiseStage("broadcast", "received", "every node receives it", True),
+    RaiseStage("disk", "persisted", "every node saves it to disk", True),
+    RaiseStage("callback", "called", "every node switches", True),
+    RaiseStage("confirm", "confirmed", "every node confirms", True, after_switch=True),
+    RaiseStage("settled", "committed settled", "the master ends the raise", after_switch=True),
+)
+
+
+def quiet_s(nodes: int) -> float:
+    """Return for how many seconds a load test sends no queries to nodes that are switching.
+
+    Queries would take processor time from the switch to the new version, which is being measured.
+    """
+    return 0.2 + nodes / 2_000
+
+
+async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
+    """Upgrade all nodes, and measure how long they take to switch to the new version.
+
+    Returns:
+        Durations in seconds, by name. `raise` is the time from the last node's report of its
+        upgrade until all nodes have run their callbacks for the new version. `confirmed` has the
+        same start, and ends when all nodes have confirmed their switch. `broadcast` is the part of
+        `raise` after the master has asked the store to raise the acting version. Each `stage_...`
+        is the time that one stage of the switch adds, such as the writes to disk. `cpu` and
+        `store_cpu` are the CPU time of all nodes and of the store.
+    """
+    *others, last = crowd.names
+    await crowd.install(others, version)
+
+    async def admitted() -> bool:
+        marks = await crowd.marks(version)
+        return all("admitted" in marks[name] for name in others)
+
+    await crowd.until(admitted, f"were admitted with {version}")
+    wait_s = quiet_s(len(crowd.names))
+    await asyncio.sleep(wait_s)
+    before_s = await _cpu_s(crowd)
+    await crowd.install([last], version, wait_s)
+    after_s = await _cpu_s(crowd)
+    await crowd.complete(version)
+    marks = await crowd.marks(version)
+    await crowd.ask("forget")
+    used = {name: after_s[name] - before_s[name] for name in before_s}
+    return _stages(marks, last) | used
+
+
+async def _cpu_s(crowd: Crowd) -> dict[str, float]:
+    store = await crowd.place.facts()
+    return {"cpu": sum(await crowd.ask("cpu_s")), "store_cpu": store.cpu_s}
+
+
+def _stages(marks: Mapping[str, Mapping[str, float]], last: str) -> dict[str, float]:
+    began_s = marks[last]["asked"]
+    reached_s = {
+        stage.name: last_mark(marks.values(), f"saw {last}" if stage.mark == "saw" else stage.mark)
+        for stage in STAGES
+    }
+    reached_s["store"] = marks[last]["admitted"]
+    committing_s = reached_s["floor"]
+    done_s = reached_s["callback"]
+    durations_s = {"raise": done_s - began_s, "broadcast": done_s - committing_s}
+    durations_s["confirmed"] = reached_s["confirm"] - began_s
+    before_s = began_s
+    for stage in STAGES:
+        durations_s[f"stage_{stage.name}"] = max(0.0, reached_s[stage.name] - before_s)
+        before_s = max(before_s, reached_s[stage.name])
+    return durations_s
+
+
+def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
+    """Return the time at which the last node recorded the event `what`.
+
+    `marks` has one mapping for each node, from the name of an event to its time.
+    """
+    return max(of_node[what] for of_node in marks if what in of_node)
+
+
+async def start_bare(crowd: Crowd) -> None:
+    """Start one minimal comparison node for each real node, in the same worker processes.
+
+    These "bare" nodes switch versions without any safety checks, so their time is a lower bound.
+    """
+    cluster, nodes = crowd.place.new_cluster(), len(crowd.names)
+    await asyncio.gather(
+        *(
+            worker.ask(
+                "start_bare",
+                store=crowd.place.url,
+                cluster=cluster,
+                nodes=nodes,
+                count=len(worker.names),
+                home=str(crowd.place.home / cluster / str(number)),
+            )
+            for number, worker in enumerate(crowd.workers)
+        )
+    )
+
+
+async def bare_raise(crowd: Crowd) -> float:
+    """Switch the minimal comparison nodes once; return the seconds until the last has done so.
+
+    These nodes change version without any safety checks, so the result is a lower bound for the
+    time that real nodes take.
+    """
+    began_s = await crowd.workers[0].ask("raise_bare")
+    await asyncio.sleep(quiet_s(len(crowd.names)))
+    return float(max(at for share in await crowd.ask("switched_bare") for at in share) - began_s)

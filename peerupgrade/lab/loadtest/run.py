@@ -1,0 +1,161 @@
+"""Runs a load test: forms a cluster on the store, and switches it to one version after another."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+import statistics
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TypeAlias
+
+from peerupgrade.lab.loadtest.crowd import (
+    ALONE_MAX,
+    StoreFacts,
+    form,
+    gathered,
+    is_in_memory,
+    store_place,
+)
+from peerupgrade.lab.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
+
+# Called with what is done now, and the completed share of the test.
+Progress: TypeAlias = Callable[[str, float], None]
+
+_LOCK_TTL_S = 30.0  # with hundreds of nodes in a process, a short lease would expire
+_FORMING = 0.5  # share of the progress
+_CONNECTIONS_PER_NODE = 2  # for requests and messages, and for the lock once it tried to get it
+
+
+@dataclass(frozen=True, slots=True)
+class LoadTestResult:
+    """The measurements of a load test. Each list has one value per switch of version.
+
+    Attributes:
+        nodes, processes: The number of nodes, and of the processes that ran them.
+        formed_s: The time until all nodes had joined the new cluster and were serving.
+        raise_ms: The time from the last node's upgrade until the last node had switched.
+        limit_ms: The same time for minimal nodes that switch without any safety checks, as a lower
+            bound.
+        stages_ms: The median time of each stage of a switch, by the name of the stage.
+        busy_share: How busy the CPUs of this machine were with the nodes, from 0 to 1.
+        store_busy_share: How busy one CPU was with the store, from 0 to 1.
+        round_trip_ms: The time of a PING to the store before the test.
+        connections_per_node: The most connections that a node opens to the store.
+        nodes_max: The number of nodes for which the store has enough connections and memory, or 0
+            without a limit.
+        confirmed_ms: The time from the last node's upgrade until every node had confirmed its
+            switch.
+        state_in_memory: Whether the nodes saved their state in memory instead of on a disk.
+        median_ms, p99_ms: The median and the 99th percentile of `raise_ms`.
+        unmeasured: The stages that ended before the previous one, so that their time is given as 0.
+        exceeded: A sentence for each of the caller's limits that was exceeded.
+    """
+
+    nodes: int
+    processes: int
+    formed_s: float
+    raise_ms: Sequence[float]
+    limit_ms: Sequence[float]
+    stages_ms: Mapping[str, float]
+    busy_share: float
+    store_busy_share: float
+    round_trip_ms: float
+    connections_per_node: int
+    nodes_max: int
+    confirmed_ms: Sequence[float] = ()
+    state_in_memory: bool = False
+    median_ms: float = 0.0
+    p99_ms: float = 0.0
+    unmeasured: Sequence[str] = ()
+    exceeded: Sequence[str] = ()
+
+    def judged(self, max_median_ms: float | None, max_p99_ms: float | None) -> LoadTestResult:
+        """Return the result with its overall figures, compared with the limits that are given."""
+        median_ms = statistics.median(self.raise_ms)
+        p99_ms = sorted(self.raise_ms)[math.ceil(len(self.raise_ms) * 0.99) - 1]
+        limits = (("median", median_ms, max_median_ms), ("99th percentile", p99_ms, max_p99_ms))
+        exceeded = [
+            f"The {name} is {took_ms:.1f} ms, which is above the limit of {limit_ms:g} ms."
+            for name, took_ms, limit_ms in limits
+            if limit_ms is not None and took_ms > limit_ms
+        ]
+        unmeasured = [name for name, took_ms in self.stages_ms.items() if not took_ms]
+        return replace(
+            self, median_ms=median_ms, p99_ms=p99_ms, unmeasured=unmeasured, exceeded=exceeded
+        )
+
+
+async def run_load_test(
+    store: str, nodes: int, versions: int, processes: int, progress: Progress
+) -> LoadTestResult:
+    """Measure how fast real nodes switch versions, then delete the test's keys from the store.
+
+    Args:
+        store: The URL of the store, or "" for a new server on this machine.
+        nodes: The number of nodes.
+        versions: The number of versions that the nodes switch to.
+        processes: The number of processes that share the nodes.
+        progress: Is called regularly with the current activity and the fraction of the test that is
+            done.
+
+    Raises:
+        UnavailableError, ConfigError: The store cannot be used.
+        RuntimeError: The nodes did not form a cluster or switch in time.
+    """
+    raises: list[Mapping[str, float]] = []
+    limits_ms: list[float] = []
+    async with store_place(store, on_disk=nodes <= ALONE_MAX) as place:
+        before, round_trip_s = await place.facts(), await place.round_trip_s()
+        wait_s = await place.no_master_s(_LOCK_TTL_S)
+        if wait_s:
+            progress(f"waiting {wait_s:.0f} s, because the store has just started", 0.0)
+            await asyncio.sleep(wait_s)
+        progress(f"starting {nodes} nodes", 0.0)
+        async with gathered(place, nodes, processes) as crowd:
+            began_s = time.monotonic()
+            await form(crowd, lock_ttl_s=_LOCK_TTL_S)
+            formed_s, formed = time.monotonic() - began_s, await place.facts()
+            await start_bare(crowd)
+            for number in range(versions):
+                share = _FORMING + (1 - _FORMING) * number / versions
+                progress(f"switching to version {number + 1} of {versions}", share)
+                raises.append(await one_raise(crowd, f"1.{number + 1}"))
+                limits_ms.append(await bare_raise(crowd) * 1000)
+        progress("deleting the keys of the test", 1.0)
+    medians = {name: statistics.median(measured[name] for measured in raises) for name in raises[0]}
+    stages_ms = {stage.name: medians[f"stage_{stage.name}"] * 1000 for stage in STAGES}
+    took_s = sum(stages_ms.values()) / 1000
+    return LoadTestResult(
+        nodes=nodes,
+        processes=len(crowd.workers),
+        formed_s=formed_s,
+        raise_ms=[measured["raise"] * 1000 for measured in raises],
+        limit_ms=limits_ms,
+        stages_ms=stages_ms,
+        busy_share=min(1.0, medians["cpu"] / took_s / (os.cpu_count() or 1)),
+        store_busy_share=min(1.0, medians["store_cpu"] / took_s),
+        round_trip_ms=round_trip_s * 1000,
+        connections_per_node=_CONNECTIONS_PER_NODE,
+        nodes_max=_nodes_max(before, formed, nodes),
+        confirmed_ms=[measured["confirmed"] * 1000 for measured in raises],
+        state_in_memory=is_in_memory(place.home),
+    )
+
+
+def _nodes_max(before: StoreFacts, formed: StoreFacts, nodes: int) -> int:
+    """Estimate how many nodes the store's connections and memory allow; 0 without a limit.
+
+    `before` and `formed` are the store's figures from before and after the test's `nodes` nodes
+    were started.
+    """
+    limits = []
+    if before.connections_max:
+        free = before.connections_max - before.connections
+        limits.append(free // _CONNECTIONS_PER_NODE)
+    memory_bytes = formed.memory_bytes - before.memory_bytes
+    if formed.memory_max_bytes and memory_bytes > 0:
+        limits.append((formed.memory_max_bytes - before.memory_bytes) * nodes // memory_bytes)
+    return max(0, min(limits)) if limits else 0

@@ -1,0 +1,388 @@
+"""Worker process with several real nodes, each with its own connections and state.
+
+Each is a `Node`, as in any application, but its connections and disk record the times of important
+events. Exchanging packets with other nodes (gossip) and serving HTTP are optional, so that one
+machine can run a thousand nodes without them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import os
+import resource
+import time
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from peerupgrade.adapters.ports import Bus, Disk, Store
+from peerupgrade.adapters.redis.bus import ReadBroadcast, RedisBus
+from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, RecordChanged
+from peerupgrade.core.messages.effects import PersistedState
+from peerupgrade.core.messages.replies import Admitted, Claimed, Done, Failed, Reply
+from peerupgrade.core.messages.requests import Admit, Commit, Report, Request
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import UnavailableError
+from peerupgrade.lab.loadtest.crowd import is_in_memory
+from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.lab.loadtest.two_phase import BareNodes
+from peerupgrade.runtime.driving.disk_writer import DirectWriter
+from peerupgrade.runtime.driving.driver import Ports
+from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.resources.connections import Connect, open_ports
+from peerupgrade.settings import Settings
+
+_PORTION = 50  # of the nodes of one process
+_BETWEEN_S = 0.01
+_FAILING_S = 5.0  # a store that does not answer for a shorter time may only be busy
+
+
+class NodeTimes:
+    """The times of events on one node of a load test, on the monotonic clock.
+
+    Attributes:
+        marks: The time of each event in a switch to a new version, such as "received" or
+            "confirmed", by version and event name.
+        claimed_s: When the node last became master.
+        admitted_s: When the node was last admitted.
+        calls: The number of requests to the store, by kind.
+    """
+
+    def __init__(self) -> None:
+        self.marks: defaultdict[str, dict[str, float]] = defaultdict(dict)
+        self.claimed_s = 0.0
+        self.admitted_s = 0.0
+        self.calls: Counter[str] = Counter()
+
+    def mark(self, version: Version | str | None, what: str) -> None:
+        """Record the time of an event in the switch to a version, unless it is already recorded.
+
+        `what` is the name of the event, such as "confirmed".
+        """
+        self.marks[str(version)].setdefault(what, time.monotonic())
+
+
+class NotedStore:
+    """A wrapper for a node's store connection that records the times of important requests."""
+
+    def __init__(self, store: Store, notes: NodeTimes) -> None:
+        self._store, self._notes = store, notes
+        self.history, self.refusal, self.aclose = store.history, store.refusal, store.aclose
+        self.send_to_master = store.send_to_master
+        self.read_notes, self.write_notes = store.read_notes, store.write_notes
+
+    async def call(self, request: Request) -> Reply:
+        """Pass a request to the store and count it; record the time if the load test measures it.
+
+        Times are recorded for admissions, the master's election and decisions, and confirmations of
+        a version.
+        """
+        notes = self._notes
+        notes.calls[type(request).__name__] += 1
+        match request:
+            case Admit(installed=installed):
+                notes.mark(installed, "asked")
+                reply = await self._store.call(request)
+                if isinstance(reply, Admitted):
+                    notes.mark(installed, "admitted")
+                    notes.admitted_s = time.monotonic()
+            case Commit(record=record, kind=kind):
+                notes.mark(record.floor, f"asks for {kind}")
+                reply = await self._store.call(request)
+                if isinstance(reply, Done):
+                    notes.mark(record.floor, f"committed {kind}")
+            case Report(operating=operating):
+                reply = await self._store.call(request)
+                notes.mark(operating, "confirmed")
+            case _:
+                reply = await self._store.call(request)
+                if isinstance(reply, Claimed):
+                    notes.claimed_s = time.monotonic()
+        return reply
+
+
+class BusFilter:
+    """A base for wrappers that see, and may drop, the broadcasts that a node receives."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+
+    @property
+    def failure(self) -> Failed | None:
+        """The current failure of the wrapped subscription to broadcasts, or None."""
+        return self._bus.failure
+
+    @property
+    def failing_s(self) -> float:
+        """The seconds for which the wrapped subscription to broadcasts has been failing."""
+        return self._bus.failing_s
+
+    async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
+        """Subscribe to the store's broadcasts, and send each through `pass_on` to `receive`."""
+        await self._bus.listen(partial(self.pass_on, receive), members=members)
+
+    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
+        """Handle one broadcast; a subclass decides whether to pass it to `receive`."""
+        raise NotImplementedError
+
+
+class NotedBus(BusFilter):
+    """A wrapper for a node's subscription to broadcasts that records when they arrive."""
+
+    def __init__(self, bus: Bus, notes: NodeTimes) -> None:
+        super().__init__(bus)
+        self._notes = notes
+
+    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
+        """Record when a broadcast about the cluster or a member arrived, and pass it on."""
+        if isinstance(message, RecordChanged):
+            record = message.record
+            self._notes.mark(record.acting, "settled" if record.is_settled else "received")
+        elif isinstance(message, MemberChanged) and message.member is not None:
+            self._notes.mark(message.member.installed, f"saw {message.id}")
+        receive(message)
+
+
+class NotedDisk:
+    """A wrapper for a node's disk that records when each acting version was saved."""
+
+    def __init__(self, disk: Disk, notes: NodeTimes) -> None:
+        self._disk, self._notes = disk, notes
+        self.load = disk.load
+
+    def save(self, state: PersistedState) -> None:
+        """Save the node's state, and record when its acting version was first saved."""
+        self._disk.save(state)
+        if state.record is not None:
+            self._notes.mark(state.record.acting, "persisted")
+
+
+NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of the node
+
+
+@asynccontextmanager
+async def noted(
+    settings: Settings, *, read: ReadBroadcast | None = None
+) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
+    """Open a node's store, broadcast and disk connections, wrapped to record event times.
+
+    Yield the wrapped connections and the underlying links to Redis servers. The times are collected
+    in `NOTES`. If `read` is given, it replaces the function that decodes broadcasts.
+    """
+    async with open_ports(settings) as (ports, links):
+        notes = NOTES[settings.name]
+        if read is not None and isinstance(ports.bus, RedisBus):
+            ports.bus.read = read
+        store, disk = NotedStore(ports.store, notes), NotedDisk(ports.disk, notes)
+        # Threads of a process with hundreds of nodes would wait for each other.
+        shares = not settings.gossip and is_in_memory(Path(settings.state_dir))
+        writer = DirectWriter() if shares else ports.writer
+        bus = NotedBus(ports.bus, notes)
+        yield replace(ports, store=store, bus=bus, disk=disk, writer=writer), links
+
+
+class NodeWorker:
+    """Runs many nodes in one process of a load test; the parent process calls its methods.
+
+    Attributes:
+        connect: Opens the connections of each node.
+        nodes: The nodes of this process, by name.
+    """
+
+    connect: Connect = staticmethod(noted)
+
+    def __init__(self) -> None:
+        self.nodes: dict[str, Node] = {}
+        self._bare: BareNodes
+
+    async def make(
+        self,
+        names: list[str],
+        home: str,
+        installed: str,
+        whole: bool,
+        at_once: bool,
+        **settings: Any,
+    ) -> int:
+        """Create and start the named nodes, and return the id of this process.
+
+        Unless `whole` is set, the nodes neither gossip nor serve HTTP. Unless `at_once` is set,
+        they start in groups, each after the previous group was admitted. Each keeps its state in a
+        subdirectory of `home`.
+        """
+        if not whole:
+            settings |= {"gossip": "", "listen": ""}
+        for name in names:
+            node = self.make_node(
+                Settings(
+                    name=name,
+                    installed=installed,
+                    state_dir=str(Path(home, name)),
+                    quarantine_s=0.0,
+                    **settings,
+                )
+            )
+            node.on_acting(partial(_called, NOTES[name]))
+            self.nodes[name] = node
+        gc.disable()  # it would scan the objects of all nodes, a cost that no real agent has
+        try:
+            portion = len(names) if at_once else _PORTION
+            for at in range(0, len(names), portion):
+                some = names[at : at + portion]
+                await asyncio.gather(*(self._begin(self.nodes[name], whole) for name in some))
+                if not at_once:
+                    await self._until_all(lambda notes: bool(notes.admitted_s), some)
+        finally:
+            gc.freeze()  # as an agent does
+            gc.enable()
+        return os.getpid()
+
+    def make_node(self, settings: Settings) -> Node:
+        """Create a node whose connections record the times of events."""
+        return Node(settings, connect=self.connect)
+
+    async def _begin(self, node: Node, whole: bool) -> None:
+        await node.start()
+        if whole:
+            await node.serve()
+
+    async def _until_all(self, reached: Callable[[NodeTimes], bool], names: list[str]) -> None:
+        for name in names:
+            while not reached(NOTES[name]):
+                await asyncio.sleep(_BETWEEN_S)
+                await _check(self.nodes[name])
+
+    async def check(self) -> int:
+        """Raise the error of any node in this process that cannot continue; otherwise return 0.
+
+        Raises:
+            PeerUpgradeError: A node has failed, for example because the store refuses its requests.
+        """
+        for node in self.nodes.values():
+            await _check(node)
+        return 0
+
+    async def operating(self) -> list[str | None]:
+        """Return the version that each node behaves as now, or None for one that does not serve."""
+        return [node.operating for node in self.nodes.values()]
+
+    async def complete(self, version: str) -> bool:
+        """Return whether all nodes of this process know that the upgrade to `version` is done."""
+        records = [node.status().record for node in self.nodes.values()]
+        return all(
+            record is not None and str(record.data) == version and record.upgrade is None
+            for record in records
+        )
+
+    async def install(self, names: list[str], version: str, quiet_s: float = 0.0) -> float:
+        """Install a version on the named nodes, a group at a time.
+
+        Return the monotonic time at which the last group got the version. Without groups, many
+        nodes on one machine would delay each other until the store seems dead. The method returns
+        only after `quiet_s` seconds, because its caller would take processor time from the switch
+        that is being measured.
+        """
+        for at in range(0, len(names), _PORTION):
+            some = names[at : at + _PORTION]
+            if at:
+                await asyncio.sleep(_BETWEEN_S)
+            began_s = time.monotonic()
+            for name in some:
+                self.nodes[name].installed_changed(version)
+            if len(names) > _PORTION:
+                await self._until_all(lambda notes: "admitted" in notes.marks[version], some)
+        await asyncio.sleep(quiet_s)
+        return began_s
+
+    async def marks(self, version: str) -> dict[str, dict[str, float]]:
+        """Return each node's event times for the switch to a version, by node and event name.
+
+        An event is a stage of the switch, such as "received" or "confirmed". The times are seconds
+        on the monotonic clock.
+        """
+        return {name: NOTES[name].marks[version] for name in self.nodes}
+
+    async def forget(self) -> int:
+        """Delete the event times that this process has recorded for all versions, and return 0."""
+        for notes in NOTES.values():
+            notes.marks.clear()
+        return 0
+
+    async def masters(self) -> dict[str, float]:
+        """Return the monotonic time at which each node last became master, or 0 if never."""
+        return {name: NOTES[name].claimed_s for name in self.nodes}
+
+    async def admitted(self) -> list[float]:
+        """Return the monotonic time at which each node was last admitted, or 0 if not yet."""
+        return [NOTES[name].admitted_s for name in self.nodes]
+
+    async def calls(self) -> dict[str, int]:
+        """Return how many requests of each kind this process's nodes have sent to the store."""
+        return dict(sum((notes.calls for notes in NOTES.values()), Counter()))
+
+    async def cpu_s(self) -> float:
+        """Return the CPU time of the process."""
+        return time.process_time()
+
+    # --- the limit --------------------------------------------------------------------------------
+
+    async def start_bare(self, store: str, cluster: str, nodes: int, count: int, home: str) -> int:
+        """Start `count` minimal comparison nodes in this process, and return `count`.
+
+        These nodes switch versions without any safety checks. `nodes` is their number in all
+        processes together, `store` is the URL of the store, and `home` is the directory for their
+        files.
+        """
+        self._bare = BareNodes(store, cluster, nodes)
+        await self._bare.start(count, Path(home))
+        gc.freeze()  # otherwise the nodes would be slower beside them
+        return count
+
+    async def raise_bare(self) -> float:
+        """Lead all minimal comparison nodes through one switch; return its monotonic start time."""
+        return await self._bare.raise_all()
+
+    async def switched_bare(self) -> list[float]:
+        """Return the monotonic time at which each minimal comparison node last switched."""
+        return self._bare.switched_s()
+
+
+async def _check(node: Node) -> None:
+    operations = node.operations
+    if not operations.live():
+        raise await node.wait_ended()
+    status = operations.status()
+    causes = (
+        operations.driver.store_refusal,
+        status.store_unreachable_s > _FAILING_S and status.store_failure,
+        status.quorum_lost_s > _FAILING_S and operations.ports.locks[0].failure,
+    )
+    cause = next(filter(None, causes), None)
+    if cause is not None:
+        raise UnavailableError(str(cause))
+
+
+def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:
+    notes.mark(version, "called")
+
+
+def run_nodes(make: type[NodeWorker]) -> None:
+    """Run as a worker process of a load test, after raising the limit of open files.
+
+    `make` is the class whose methods the parent process calls.
+    """
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    logging.getLogger("peerupgrade").setLevel(logging.ERROR)  # a thousand nodes log the same
+    run_worker(make)
+
+
+if __name__ == "__main__":
+    run_nodes(NodeWorker)

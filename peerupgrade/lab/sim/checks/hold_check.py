@@ -1,0 +1,91 @@
+"""Tracks an operator's order that the acting version must not rise, called a hold (S12)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from peerupgrade.core.admission import violated_level_rule
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.messages.replies import Done, Reply
+from peerupgrade.core.messages.requests import ReleaseHold, SetHold
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.redis_servers import SimStore
+
+
+@dataclass(slots=True)
+class HoldCheck:
+    """Remembers a hold.
+
+    Once the store has acknowledged a hold, it is remembered here even if the store loses it, so
+    that the checker can notice a rise that the hold forbids. `generation` is the id of the cluster
+    to which the hold belongs.
+    """
+
+    coverage: Coverage
+    hold: Hold | None = None
+    generation: str = ""
+
+    def observe(self, store: SimStore, request: SetHold | ReleaseHold, reply: Reply) -> None:
+        """Note an operator's request to keep the acting version from rising, or to let it rise."""
+        record = store.state.record
+        if isinstance(request, SetHold):
+            if isinstance(reply, Done):
+                assert record is not None
+                self.hold, self.generation = record.hold, record.generation
+                lowest = min(
+                    (member.installed for member in store.state.members.values()), default=None
+                )
+                if record.acting and lowest and lowest > record.acting:
+                    self.coverage.note("S12")
+        elif record is not None and record.hold is None:
+            self.hold = None  # also when the answer says that the release may be lost
+
+    def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
+        """Forget the hold if the master has ended it.
+
+        `before` and `record` are the state of the cluster before and after the master's change.
+        """
+        if record.hold is None and before is not None and before.hold is not None:
+            self.hold = None
+
+    def downgraded(self, record: ClusterRecord) -> None:
+        """Remember the hold that a downgrade has set.
+
+        `record` is the state of the cluster after the downgrade.
+        """
+        self.hold, self.generation = record.hold, record.generation
+
+    def is_in_force(self, generation: str, now_ms: int) -> bool:
+        """True if an operator forbids the acting version to rise at the store's time `now_ms`.
+
+        `generation` is the id of the current cluster. An order given to another cluster does not
+        count.
+        """
+        if self.hold is None or self.generation != generation:
+            return False
+        return not 0 < self.hold.until_ms <= now_ms
+
+    def store_verified(self, world: Kernel) -> None:
+        """Forget a hold if it is lost beyond recovery.
+
+        That is so if the store has lost the hold, and no node could bring it back from its disk. A
+        node cannot do that if it is unreachable, was refused or excluded, or has a release of
+        peerupgrade that does not speak the cluster's protocol. Call this once the members have
+        finished checking a store that may have lost writes.
+        """
+        verified = world.store.state.record
+        assert verified is not None
+        heard = [
+            machine
+            for machine in world.machines.values()
+            if machine.node is not None
+            and machine.node.membership.state not in (NodeState.REFUSED, NodeState.EXCLUDED)
+            and not world.is_unreachable(machine)
+            and not violated_level_rule(verified.level, *machine.levels)
+        ]
+        records = [verified, *(machine.disk.record for machine in heard)]
+        if not any(record and record.hold == self.hold for record in records):
+            self.hold = None

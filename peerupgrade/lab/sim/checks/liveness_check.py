@@ -1,0 +1,116 @@
+"""Compares the master's view of who is alive with the machines that really run (S43, S44)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from peerupgrade.core.messages.replies import Admitted, Attached, Done
+from peerupgrade.core.messages.requests import Admit, Attach, Commit, ReadSnapshot, Report, TakeSlot
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.lab.invariants import is_repair
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines import observed
+from peerupgrade.lab.sim.machines.kernel import Kernel
+
+_DECIDING_S = 3.5  # the longest time from a roll call to the request that follows from it
+_SILENCE_S = 6.0  # a member that checks in on time is never silent for so long
+
+
+@dataclass(slots=True)
+class LivenessCheck:
+    """Checks that rollouts count dead members, and blame no member that reaches the store.
+
+    Attributes:
+        heard_s: When the store last accepted a request of each member, on the simulator's clock.
+        silence_ended_s: When each member was last heard after it had missed a check-in.
+    """
+
+    coverage: Coverage
+    heard_s: dict[str, float] = field(default_factory=dict)
+    silence_ended_s: dict[str, float] = field(default_factory=dict)
+
+    def observe(self, world: Kernel, served: observed.StoreServed) -> None:
+        """Check a request that the cluster's current store has carried out."""
+        record = world.store.verified_record
+        if served.store is not world.store:
+            return
+        match served.request, served.reply:
+            case Admit(id=name) | Report(id=name), Admitted() | Done():
+                self._heard(world, name)
+            case Attach(member), Attached():
+                self._heard(world, member.id)
+            case ReadSnapshot(calls_roll=True), _:
+                if self._dead_members(world, world.agenda.now_s):
+                    self.coverage.note("S43")
+                if world.config.gossip_blocked:
+                    self.coverage.note("S44")
+            case TakeSlot(id=name, token=token), Done() if token and record and record.rollout:
+                dead = self._dead_members(world, _decided_s(world, record.master))
+                budget = record.rollout.strategy.budget_for(len(world.store.state.members))
+                # A slot that the store has lost is taken again for a node that is down already.
+                is_down = record.rollout.turn_of(name) is not None
+                members = world.store.state.members
+                repairs = name in members and is_repair(
+                    record.rollout, members[name], members.values()
+                )
+                if len(dead) >= budget and not (is_down or repairs):
+                    require(f"S43: {name} gets a slot, although {dead[0]} is dead")
+            case Commit(inputs=why), Done() if record and "became unreachable" in why:
+                self._check_blame(world, why.split()[0], _decided_s(world, record.master))
+            case _:
+                pass
+
+    def has_been_silent(self, world: Kernel, name: str, since_s: float) -> bool:
+        """True if a member has been overdue at the store at any time since `since_s`."""
+        is_silent = world.agenda.now_s - self.heard_s.get(name, 0.0) > _SILENCE_S
+        return is_silent or self.silence_ended_s.get(name, 0.0) >= since_s
+
+    def silent_members(self, world: Kernel, master: str) -> set[str]:
+        """Return the members that the master may have taken for down in its latest decision."""
+        return {
+            name
+            for name, member in world.store.state.members.items()
+            if (
+                self.has_been_silent(world, name, _decided_s(world, master))
+                if member.check_in_ms
+                else world.config.gossip_s
+            )
+        }
+
+    def _heard(self, world: Kernel, name: str) -> None:
+        now_s = world.agenda.now_s
+        if now_s - self.heard_s.get(name, now_s) > _SILENCE_S:
+            self.silence_ended_s[name] = now_s
+        self.heard_s[name] = now_s
+
+    def _dead_members(self, world: Kernel, before_s: float) -> list[str]:
+        """List the members that the store takes for serving, but that died before a time.
+
+        A member that had been cut off before it died is left out, because only gossip can tell.
+        """
+        return [
+            name
+            for name, member in world.store.state.members.items()
+            if member.check_in_ms
+            and member.membership is MembershipState.SERVING
+            and (machine := world.machines.get(name)) is not None
+            and machine.node is None
+            and (heard_s := self.heard_s.get(name, 0.0)) < before_s
+            and machine.died_s < before_s
+            and not (world.config.gossip_s and machine.died_s > heard_s + _SILENCE_S)
+        ]
+
+    def _check_blame(self, world: Kernel, name: str, decided_s: float) -> None:
+        member = world.store.state.members[name]
+        if member.check_in_ms and not self.has_been_silent(world, name, decided_s):
+            require(f"S44: {name} is blamed as unreachable, although it reaches the store")
+
+
+def _decided_s(world: Kernel, master: str) -> float:
+    """Return the earliest time of the facts behind a request of the master that arrives now.
+
+    A master that was just paused may have made its decision at any time before.
+    """
+    earliest_s, machine = world.agenda.now_s - _DECIDING_S, world.machines.get(master)
+    return 0.0 if machine is None or machine.paused_until_s > earliest_s else earliest_s

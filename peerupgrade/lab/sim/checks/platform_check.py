@@ -1,0 +1,151 @@
+"""Checks the invariants of clusters whose nodes run in containers.
+
+The acting version rises only after all nodes have run the new release for the configured (bake)
+time (S40). A node does not serve with a release that it knows to be too old (S41). An observer,
+which only follows the acting version, never raises it (S42). A release that keeps crashing is not
+activated (S45).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from itertools import combinations
+from math import inf
+
+from peerupgrade.core.membership.serving import UNKNOWN, serving_behaviour
+from peerupgrade.core.messages import requests
+from peerupgrade.core.messages.effects import Emit
+from peerupgrade.core.messages.replies import Done
+from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.node import NodeCore
+from peerupgrade.lab.invariants import ActingOrder
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.machines import observed
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.machines.machine import Machine
+
+_ROUNDING_S = 0.1  # a master estimates the clock of the store
+
+
+@dataclass(slots=True)
+class PlatformCheck:
+    """Checks the safety rules for simulated ephemeral nodes.
+
+    The cluster closes to an old release only after that release has been gone for the configured
+    time. A gate that has opened stays open, unless the acting version is lowered. A node that is
+    configured only to follow the acting version never raises it.
+
+    Attributes:
+        operated: The last version that each node has behaved as.
+        member_s: When the store last had a member with each installed version.
+        served: The newest version at which each container has served, and the number of cluster
+            downgrades that it knew of then.
+        members: The members as the store had them before the latest request.
+        crashed: The serving members of one release that the master has excluded in a row.
+    """
+
+    coverage: Coverage
+    operated: dict[str, ActingOrder]
+    member_s: dict[Version, float] = field(default_factory=dict)
+    served: dict[str, tuple[Version, int]] = field(default_factory=dict)
+    members: dict[str, Member] = field(default_factory=dict)
+    crashed: list[Member] = field(default_factory=list)
+
+    def observe(self, world: Kernel, what: observed.Observed) -> None:
+        """Check the invariants for containers after an event; do nothing in other simulations.
+
+        Raises:
+            ViolationError: An invariant does not hold.
+        """
+        if not world.config.bake_s:
+            return
+        match what:
+            case observed.StoreServed(store=store) if store is world.store:
+                if isinstance(what.request, requests.Commit) and isinstance(what.reply, Done):
+                    self._committed(world, what)
+                self._follow_crashes(what)
+                for member in store.state.members.values():
+                    self.member_s[member.installed] = world.agenda.now_s
+            case observed.EffectEmitted(machine, Emit(EventName.FELL)):
+                # The node announces that it follows a lower version, which is allowed (R53).
+                self.served.pop(machine.name, None)
+                self.operated.pop(machine.name, None)
+            case observed.InputHandled(Machine(node=NodeCore()) as machine):
+                self._check_program(world, machine)
+            case _:
+                pass
+
+    def _follow_crashes(self, served: observed.StoreServed) -> None:
+        before, self.members = self.members, dict(served.store.state.members)
+        self.crashed = [member for member in self.crashed if member.id not in self.members]
+        if served.store.verified_record is None:
+            self.crashed = []  # the store may have lost them
+        request = served.request
+        if not (isinstance(request, requests.Exclude) and request.token):
+            return
+        gone = before.get(request.id) if request.id not in self.members else None
+        if gone and gone.membership is MembershipState.SERVING and not gone.has_woken:
+            self.crashed = [*(old for old in self.crashed if old.installed == gone.installed), gone]
+
+    def _check_crashes(self, before: ClusterRecord, record: ClusterRecord) -> None:
+        """Check that a commit does not activate a release within a bake time of its crash loop."""
+        for first, second in combinations(self.crashed, 2):
+            is_young = second.seen_at_ms - second.joined_at_ms < second.bake_ms
+            is_new = before.acting is not None and second.installed > before.acting
+            if not (is_new and is_young and second.joined_at_ms > first.seen_at_ms):
+                continue
+            self.coverage.note("S45")
+            is_recent = record.raised_at_ms < second.lease_until_ms + second.bake_ms
+            if record.acting == second.installed and is_recent:
+                raise ViolationError(
+                    f"S45: raised to {record.acting}, although {first.id} and {second.id} crashed"
+                )
+
+    def _committed(self, world: Kernel, served: observed.StoreServed) -> None:
+        before, record = served.before, served.store.state.record
+        assert record is not None
+        master = world.machines.get(record.master)
+        if before is None or before.floor is None or record.floor is None:
+            return
+        self._check_crashes(before, record)
+        if master is not None and master.observes:
+            self.coverage.note("S42")
+            if (record.acting_order, record.floor) > (before.acting_order, before.floor) and (
+                record.downgrades == before.downgrades
+            ):
+                raise ViolationError(f"S42: the observer {master.name} raises to {record.floor}")
+        if record.floor > before.floor:
+            self.coverage.note("S40")
+            older = (at_s for version, at_s in self.member_s.items() if version < record.floor)
+            since_s = world.agenda.now_s - max(older, default=-inf)
+            if since_s < world.config.bake_s - _ROUNDING_S:
+                raise ViolationError(
+                    f"S40: the floor rises to {record.floor}, {since_s:.1f} s after an older"
+                    " release was a member"
+                )
+
+    def _check_program(self, world: Kernel, machine: Machine) -> None:
+        assert machine.node is not None
+        membership = machine.node.membership
+        behaviour = serving_behaviour(membership, world.clock_s(machine))
+        known, installed = membership.newest_record, membership.config.installed
+        if behaviour is None or known is None or known.acting is None:
+            return
+        if membership.operating is None:
+            self.coverage.note("S41")
+            stored = membership.view.record if membership.view is not None else None
+            if stored is not None and stored.acting is not None and stored.acting > installed:
+                raise ViolationError(
+                    f"S41: {machine.name} serves with {installed}, and knows of {stored.acting}"
+                )
+        if behaviour is UNKNOWN:
+            return
+        version, downgrades = self.served.get(machine.name, (behaviour.version, known.downgrades))
+        if behaviour.version < version and known.downgrades == downgrades:
+            raise ViolationError(f"S41: the gate {version} has closed on {machine.name}")
+        if behaviour.version != version or machine.name not in self.served:
+            self.served[machine.name] = (behaviour.version, known.downgrades)

@@ -1,0 +1,234 @@
+"""Deploys good and bad releases on a platform, and checks the verdict on each (S51, S52).
+
+Theory of operation: a service has a web container, and perhaps a worker. Each deploy brings a named
+change, a contraction, or both. The scenario decides what the web container of that release does,
+so it knows the right verdict without asking the rules. A release that has not passed is rolled
+back, and the next one either repeats it or reverts it, with another name in its place. The first
+release may have no node at all, as before the adoption of peerupgrade.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from math import inf
+from random import Random
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.messages import inputs
+from peerupgrade.core.messages.requests import ReleaseHold, SetHold
+from peerupgrade.core.model.member import ProcessReport
+from peerupgrade.core.model.schemes import parse_changes
+from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.core.raising.contractions import clearance_of
+from peerupgrade.core.raising.schema_bake import announcement
+from peerupgrade.core.rollout.bake_end import EndBake
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.world import World
+
+_BAKE_S, _LEASE_S, _LOOK_S = 40.0, 4.0, 1.0
+_LIFE_S = (3.0, 6.0)  # of a web container that does not last
+_DEPLOYS = 3
+
+
+class Conduct(Enum):
+    """What the web containers of a release do."""
+
+    STEADY = auto()
+    RECYCLED = auto()
+    TERMINATED = auto()  # they vanish, but announce that
+    KILLED = auto()
+    FAILED_STARTUP = auto()
+    ONLY_ERRORS = auto()
+
+    @property
+    def is_good(self) -> bool:
+        """True if the release should pass its bake time."""
+        return self in (Conduct.STEADY, Conduct.RECYCLED, Conduct.TERMINATED)
+
+
+@dataclass(frozen=True, slots=True)
+class _Release:
+    changes: tuple[str, ...] = ()
+    contractions: str = "none"  # the fingerprint
+    has_node: bool = True
+
+
+@dataclass(slots=True)
+class _Platform(World):
+    """A world whose new containers get the present release."""
+
+    release: _Release = field(default_factory=_Release)
+
+    def configured(self, config: NodeConfig) -> NodeConfig:
+        """Give a node the changes and the contractions of the release."""
+        scheme = parse_changes(",".join(self.release.changes))
+        lowest, installed = map(scheme.parse, scheme.ends)
+        steps = {announcement("", self.release.contractions): frozenset([installed])}
+        return replace(config, scheme=scheme.text, installed=installed, lowest=lowest, steps=steps)
+
+
+class Deploys:
+    """One generated story of a few deploys."""
+
+    def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:
+        config = WorldConfig(bake_s=_BAKE_S, lease_s=_LEASE_S, bootstrap_expect=1, writes=False)
+        self.world = _Platform(config, rng, lambda *_: None, tracing=tracing)
+        self._rng, self._coverage = rng, coverage
+        self._proven = _Release(has_node=rng.choice((True, True, False)))
+        self._containers: list[Machine] = []  # the web container comes first
+        self._size = rng.randint(1, 2)
+        self._conduct, self._replaced_at_s = Conduct.STEADY, inf
+        self._contracted = self._proven.contractions
+        self._may_pass_at_s = inf
+
+    def play(self) -> None:
+        """Run the story.
+
+        Raises:
+            ViolationError: A verdict is wrong, or the previous release cannot return.
+        """
+        self._return()
+        release = self._proven
+        for number in range(_DEPLOYS):
+            if release == self._proven or self._rng.choice((False, True)):
+                release = self._next_release(f"change-{number}")
+            self._deploy(release, self._rng.choice(list(Conduct)))
+            if self._judge():
+                self._proven = release
+            else:
+                self._return()
+
+    def _next_release(self, name: str) -> _Release:
+        proven = self._proven
+        named, contracts = self._rng.choice(((True, False), (False, True), (True, True)))
+        if not proven.has_node:  # the cluster forms with whatever this release names
+            return _Release((), name)
+        changes = (*proven.changes, name) if named else proven.changes
+        return _Release(changes, name if contracts else proven.contractions)
+
+    def _judge(self) -> bool:
+        """Let the deployed release run, and return whether it has passed."""
+        world, rng = self.world, self._rng
+        self._coverage.note("S51")
+        self._run(rng.uniform(0.3, 0.8) * _BAKE_S)
+        if self._conduct.is_good and rng.choice((False, False, True)):
+            return False  # the operator has second thoughts
+        rng.choice((lambda: None, self._outage, self._hold))()
+        if self._conduct is Conduct.ONLY_ERRORS and rng.choice((False, True)):
+            self._may_pass_at_s = 0.0
+            self._run(_BAKE_S, lambda: world.command(EndBake("operator")))
+        elif not self._conduct.is_good:
+            self._run(1.5 * _BAKE_S)
+            return False
+        self._coverage.note("S52")
+        self._run(3 * _BAKE_S, lambda: all(self._steps_taken()))
+        if not all(self._steps_taken()):
+            raise ViolationError(f"S52: {world.release} does not pass: {self._conduct.name}")
+        return True
+
+    def _outage(self) -> None:
+        self.world.store.up = False
+        self._run(self._rng.uniform(1.0, _BAKE_S))
+        self.world.store.restart()
+        self._run(_BAKE_S / 2)
+
+    def _hold(self) -> None:
+        may_pass_at_s, self._may_pass_at_s = self._may_pass_at_s, inf
+        self.world.execute(SetHold("operator", "a closer look"), "operator")
+        self._run(_BAKE_S)
+        self.world.execute(ReleaseHold("operator"), "operator")
+        self._may_pass_at_s = may_pass_at_s
+
+    def _return(self) -> None:
+        self._deploy(self._proven, Conduct.STEADY)
+        self._run(self._rng.uniform(0.6, 1.0) * _BAKE_S)
+        for machine in self._containers:
+            if machine.node is None or machine.node.membership.operating is None:
+                raise ViolationError(f"S51: the previous release does not serve on {machine.name}")
+
+    # --- containers -------------------------------------------------------------------------------
+
+    def _deploy(self, release: _Release, conduct: Conduct) -> None:
+        world, old = self.world, self._containers
+        world.narrate(f"the platform deploys {release}: {conduct.name}")
+        world.release, self._conduct, self._may_pass_at_s = release, conduct, inf
+        size = self._size if release.has_node else 0
+        self._containers = [self._start(is_web=not place) for place in range(size)]
+        self._run(self._rng.uniform(0.0, 3.0))
+        for machine in old:
+            world.feed(machine, inputs.Stop(leave=True))
+        if conduct.is_good:  # nobody can see how long containers without a node have run
+            self._may_pass_at_s = world.agenda.now_s + _BAKE_S - (0.0 if old else 4.0)
+
+    def _start(self, *, is_web: bool) -> Machine:
+        world, conduct = self.world, self._conduct if is_web else Conduct.STEADY
+        machine = world.add(f"c{len(world.machines)}", 0)
+        machine.has_program = machine.observes = False
+        world.start(machine)
+        if conduct is Conduct.FAILED_STARTUP:
+            world.feed(machine, inputs.ProgramChanged(inputs.ProgramState.STARTING))
+        elif conduct is Conduct.ONLY_ERRORS:
+            world.feed_later(machine, 2.0, inputs.ProcessSeen(ProcessReport(9, 9)))
+        elif conduct is Conduct.TERMINATED:
+            world.feed(machine, inputs.ProcessSeen(ProcessReport(may_vanish=True)))
+        if is_web:
+            self._replaced_at_s = world.agenda.now_s + self._rng.uniform(*_LIFE_S)
+        return machine
+
+    def _replace_web(self) -> None:
+        world, web = self.world, self._containers[0]
+        if web.node is not None and web.node.membership.operating is None:
+            self._replaced_at_s = world.agenda.now_s + _LIFE_S[0]  # it still waits for the store
+            return
+        if self._conduct in (Conduct.KILLED, Conduct.TERMINATED):
+            world.kill(web)
+        else:
+            world.feed(web, inputs.Stop(leave=True, has_failed=not self._conduct.is_good))
+        self._containers[0] = self._start(is_web=True)
+
+    # --- time -------------------------------------------------------------------------------------
+
+    def _run(self, duration_s: float, until: Callable[[], bool] = lambda: False) -> None:
+        agenda = self.world.agenda
+        end_s = agenda.now_s + duration_s
+        while agenda.now_s < end_s and not until():
+            look_s = agenda.now_s + _LOOK_S
+            while agenda.run_next(look_s):
+                pass
+            agenda.now_s = look_s
+            is_lasting = self._conduct in (Conduct.STEADY, Conduct.ONLY_ERRORS)
+            if not is_lasting and agenda.now_s >= self._replaced_at_s:
+                self._replace_web()
+            self._catch_up()
+            if any(self._steps_taken()) and agenda.now_s < self._may_pass_at_s:
+                raise ViolationError(f"S51: {self.world.release} has passed: {self._conduct.name}")
+
+    def _catch_up(self) -> None:
+        """Do what each member does for its database: run a due contraction, or say why it waits."""
+        world, store, due = self.world, self.world.store, self.world.release.contractions
+        seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
+        if not store.up or not is_formed(seen):
+            return
+        clearance = clearance_of(seen, "", due)
+        wait = (clearance.halt or clearance.doubt) if due != self._contracted else None
+        for machine in self._containers:
+            if machine.node is not None and machine.node.membership.operating is not None:
+                world.feed(machine, inputs.ContractionWaits(wait.reason if wait else ""))
+                self._contracted = self._contracted if wait else due
+
+    def _steps_taken(self) -> list[bool]:
+        """Return for each irreversible step of the deployed release whether it was taken."""
+        release, record, taken = self.world.release, self.world.store.state.record, []
+        if release.changes != self._proven.changes:
+            taken.append(record is not None and str(record.acting) == release.changes[-1])
+        if release.contractions != self._proven.contractions:
+            taken.append(self._contracted == release.contractions)
+        return taken

@@ -1,0 +1,389 @@
+"""Searches every order of events in small simulated clusters, called worlds.
+
+Theory of operation: this is a breadth-first search over the states of a cluster, which checks the
+invariants after each event. A state is skipped if an equivalent one was reached with at least as
+many faults still allowed, because nothing new can follow from it. So the search ends, and it finds
+a shortest path to a violation. In a sample of the states, and in every state without a successor,
+the faults are also stopped. The upgrade must then complete, or `peerupgrade why` must name a reason
+why it waits.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, MutableSequence, Sequence
+from concurrent.futures import ProcessPoolExecutor, wait
+from copy import copy
+from dataclasses import dataclass, field
+from multiprocessing import get_context
+from time import perf_counter
+
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.core.explain.node_status import local_blockers, node_status
+from peerupgrade.core.messages.replies import Done
+from peerupgrade.core.messages.requests import Commit
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.explorer.manual_cluster import Journal
+from peerupgrade.lab.sim.explorer.manual_host import Host, Move
+from peerupgrade.lab.sim.explorer.small_world import (
+    STRIKES,
+    Config,
+    Faults,
+    Grain,
+    SmallWorld,
+    formed,
+)
+from peerupgrade.lab.sim.story import of_effect, outcome
+
+_ROUND_S, _ROUNDS = 10.0, 4
+_POLL_S = 0.5
+_PROGRESS_EVERY = 100
+
+WORLDS = {
+    "three nodes, every fault": Config(
+        faults=Faults(crashes=1, losses=1, pauses=1), lost_writes=1, swift=True
+    ),
+    "three nodes, put back": Config(faults=Faults(crashes=1, put_backs=1), swift=True),
+    "in place": Config(faults=Faults(crashes=1, losses=1), in_place=True),
+    "three versions": Config(
+        nodes=2,
+        versions=("1.0", "2.0", "3.0"),
+        faults=Faults(crashes=1, losses=1, pauses=1),
+    ),
+    "one server without a replica": Config(
+        nodes=2, faults=Faults(crashes=1, losses=1, pauses=1), with_replica=False
+    ),
+    "late subscriptions": Config(nodes=2, faults=Faults(losses=1, stalls=1), grain=Grain.MEDIUM),
+    "a probation is taken back": Config(
+        nodes=2,
+        faults=Faults(losses=1, pauses=1, put_backs=1),
+        swift=True,
+        probation=True,
+        begins_before="probation",
+    ),
+    "every answer, every crash": Config(nodes=2, faults=Faults(crashes=1), grain=Grain.FINE),
+}
+
+
+@dataclass(slots=True)
+class Result:
+    """The outcome of exploring every order of events in one small cluster.
+
+    In a sample of the states that it reaches, the search also stops all faults, and checks whether
+    the upgrade then completes.
+
+    Attributes:
+        reached: How often each kind of fault, and of decision by the master, happened.
+        recovered: The number of sampled states from which the upgrade completed once faults
+            stopped.
+        named: How often each reason kept the upgrade from completing in the other sampled states.
+        problem: The violation of an invariant, or "" if there was none.
+        path: The events that lead to the violation.
+    """
+
+    config: Config
+    states: int = 0
+    transitions: int = 0
+    depth: int = 0
+    seconds: float = 0.0
+    reached: Counter[str] = field(default_factory=Counter)
+    recovered: int = 0
+    named: Counter[str] = field(default_factory=Counter)
+    problem: str = ""
+    path: list[Move] = field(default_factory=list)
+
+    @property
+    def missing(self) -> list[str]:
+        """The expected kinds of faults, and of decisions by the master, that never occurred.
+
+        Unless the list is empty, the search has not tested what it was meant to.
+        """
+        wanted = ["raised", "settled", "converted", "completed"]
+        wanted += [] if self.config.begins_before else ["upgrade began", "floor"]
+        faults = self.config.faults
+        wanted += ["verified", "lose"] if faults.losses else []
+        wanted += ["crash"] if faults.crashes else []
+        wanted += ["resume"] if faults.pauses else []
+        wanted += ["unstall"] if faults.stalls else []
+        wanted += ["put back", "floor withdrawn"] if faults.put_backs else []
+        return [what for what in wanted if not self.reached[what]]
+
+
+class _Seen:
+    """The cluster states that the search has visited, each with the move that led to it."""
+
+    def __init__(self) -> None:
+        self._faults: dict[bytes, list[Faults]] = {}
+        self._origins: list[tuple[int, Move | None]] = []
+
+    def __len__(self) -> int:
+        return len(self._origins)
+
+    def number(self, key: bytes, world: SmallWorld, before: int, move: Move | None) -> int | None:
+        """Register a cluster state and return its number, or None if it needs no exploring.
+
+        A state needs no exploring if one with the same hash (`key`) was reached before, with at
+        least as many faults still allowed. `before` is the number of the state from which `move`
+        led here.
+        """
+        known = self._faults.setdefault(key, [])
+        if any(faults.cover(world.faults) for faults in known):
+            return None
+        known.append(world.faults)
+        self._origins.append((before, move))
+        return len(self._origins) - 1
+
+    def path(self, number: int) -> list[Move]:
+        """Return the moves that led from the initial state to the state with this number."""
+        path: list[Move] = []
+        number, move = self._origins[number]
+        while move is not None:
+            path.append(move)
+            number, move = self._origins[number]
+        return path[::-1]
+
+
+def explore(
+    config: Config, sample: int = 1000, progress: Callable[[Result, int], None] | None = None
+) -> Result:
+    """Explore all states of a small cluster breadth-first, stopping at the first violation.
+
+    Args:
+        config: The size of the cluster, and the faults that may strike.
+        sample: How rarely recovery is checked; 10 means in every tenth state. The check stops all
+            faults, and expects the upgrade to complete. It always runs in states with no successor.
+        progress: Is called now and then with the result so far and the number of states left.
+    """
+    result, began_s, seen = Result(config), perf_counter(), _Seen()
+    start = formed(config)
+    seen.number(start.key, start, 0, None)
+    frontier = [(0, start)]
+    while frontier and not result.problem:
+        next_frontier: list[tuple[int, SmallWorld]] = []
+        for place, (number, world) in enumerate(frontier):
+            if not _expand(number, world, seen, next_frontier, result, sample):
+                break
+            if progress is not None and place % _PROGRESS_EVERY == 0:
+                result.states = len(seen)
+                progress(result, len(frontier) - place + len(next_frontier))
+        frontier = next_frontier
+        result.depth += 1
+    result.states, result.seconds = len(seen), perf_counter() - began_s
+    if progress is not None:
+        progress(result, 0)
+    return result
+
+
+# Two counters for each world, written by the process that searches it: states, and worlds left. The
+# last number is not 0 once all searches must end.
+_counters: MutableSequence[int] = [0, 0, 0]
+
+
+def explore_all(
+    names: Sequence[str], sample: int, processes: int, progress: Callable[[int, int, int], None]
+) -> Iterator[tuple[str, Result]]:
+    """Explore several small clusters in parallel processes, and yield the results in order.
+
+    Args:
+        names: The names of the clusters in `WORLDS`.
+        sample: In one state out of this many, the search also checks that the upgrade completes
+            once the faults stop.
+        processes: The number of processes at a time. An interruption ends them all.
+        progress: Is called with the index of a cluster, the number of its visited states, and the
+            number of states left.
+    """
+    context = get_context("spawn")
+    counters = context.RawArray("Q", 2 * len(names) + 1)
+    pool = ProcessPoolExecutor(
+        processes, mp_context=context, initializer=_share, initargs=(counters,)
+    )
+    with pool:
+        try:
+            searches = [
+                pool.submit(_search, name, index, sample) for index, name in enumerate(names)
+            ]
+            for name, search in zip(names, searches, strict=True):
+                while not wait([search], _POLL_S).done:
+                    for index, other in enumerate(searches):
+                        progress(index, *counters[2 * index : 2 * index + 2])
+                        if other.done():
+                            other.result()  # an error ends all searches
+                yield name, search.result()
+        finally:
+            counters[-1] = 1
+            pool.shutdown(wait=True, cancel_futures=True)
+
+
+def _share(counters: MutableSequence[int]) -> None:
+    global _counters  # noqa: PLW0603 - this is how a pool hands something to its processes
+    _counters = counters
+
+
+def _search(name: str, index: int, sample: int) -> Result:
+    def count(result: Result, ahead: int) -> None:
+        _counters[2 * index], _counters[2 * index + 1] = result.states, ahead
+        if _counters[-1]:
+            raise KeyboardInterrupt
+
+    return explore(WORLDS[name], sample, count)
+
+
+def _expand(
+    number: int,
+    world: SmallWorld,
+    seen: _Seen,
+    next_frontier: list[tuple[int, SmallWorld]],
+    result: Result,
+    sample: int,
+) -> bool:
+    """Try every move from one state, and queue the new states; return False on a violation.
+
+    `world` is that state, and `number` is its number in `seen`. In one state out of `sample`, and
+    in every state with no successor, this also checks that the upgrade completes once the faults
+    stop. A violation, and the moves that lead to it, are recorded in `result`.
+    """
+    key, continues = world.key, False
+    for move in world.moves():
+        result.transitions += 1
+        try:
+            world_after, journal = world.after(move)
+        except (ViolationError, AssertionError) as violation:
+            result.problem = str(violation) or "an assertion of the core does not hold"
+            result.path = [*seen.path(number), move]
+            return False
+        _count(result, move, journal)
+        key_after = world_after.key
+        continues = continues or key_after != key
+        number_after = seen.number(key_after, world_after, number, move)
+        if number_after is not None:
+            next_frontier.append((number_after, world_after))
+    if not continues or number % sample == 0:
+        result.problem = _check_recovery(world, result)
+        result.path = seen.path(number) if result.problem else []
+    return not result.problem
+
+
+def _count(result: Result, move: Move, journal: Journal) -> None:
+    for served in journal.served:
+        if isinstance(served.request, Commit) and isinstance(served.reply, Done):
+            result.reached[served.request.kind] += 1
+    if move.kind in STRIKES or move.kind == "put back":
+        result.reached[move.kind] += 1
+
+
+def _check_recovery(world: SmallWorld, result: Result) -> str:
+    """Check that once the faults stop, the upgrade completes or the cluster can say why not.
+
+    If the upgrade completes, or `peerupgrade why` would name a reason why it is stuck, count that
+    outcome in `result` and return "". Otherwise return the text of the violation.
+    """
+    world = copy(world)
+    world.cluster = cluster = world.cluster.clone()
+    try:
+        if _recovers(world):
+            result.recovered += 1
+            return ""
+    except AssertionError as error:
+        return str(error)
+    state, now_ms = cluster.store.state, cluster.store_now_ms
+    blockers = all_blockers(snapshot(state, now_ms, cluster.store.identity), now_ms)
+    for host in cluster.hosts.values():
+        if host.node is not None:
+            status = node_status(host.node, cluster.clock_s)
+            blockers += local_blockers(status, now_ms, store_answers=True)
+    result.named.update({str(blocker.code) for blocker in blockers})
+    return "" if blockers else "L1: the upgrade does not complete, and no reason is named"
+
+
+def _recovers(world: SmallWorld) -> bool:
+    """End all faults, act as an operator would, and return whether the upgrade completes."""
+    cluster = world.cluster
+    if world.lagging:
+        cluster.reconnect_replica()
+    for name, host in list(cluster.hosts.items()):
+        if host.paused:
+            cluster.resume(name)
+        if host.stalled:
+            cluster.unstall(name)
+    for _ in range(_ROUNDS * len(world.config.versions)):
+        for host in list(cluster.hosts.values()):
+            _maintain(world, host)
+        cluster.live(_ROUND_S)
+        if world.is_complete:
+            return True
+    return False
+
+
+def _maintain(world: SmallWorld, host: Host) -> None:
+    """Act on one machine as an operator would, to help the upgrade complete.
+
+    Start the node if it is down. Otherwise upgrade it if the cluster is ready for that, or restart
+    it if the cluster has refused to admit it.
+    """
+    record = world.cluster.store.state.record
+    acting = record.acting if record is not None else None
+    newest = parse_version(world.config.versions[-1])
+    if host.node is None:
+        world.do(Move("start", host.name))
+    elif host.installed < newest and acting is not None and host.installed <= acting:
+        kind = "replace in place" if world.config.in_place else "replace"
+        world.do(Move(kind, host.name))
+        if world.cluster.hosts[host.name].node is None:
+            world.do(Move("start", host.name))
+    elif host.node.membership.refusal is not None:
+        world.cluster.kill(host.name)
+        world.do(Move("start", host.name))
+
+
+def story(config: Config, path: list[Move]) -> list[str]:
+    """Replay a sequence of explorer moves, and describe each of them in one line."""
+    world, lines = formed(config), []
+    for number, move in enumerate(path, 1):
+        what = _description(world, move)
+        try:
+            world, journal = world.after(move)
+        except (ViolationError, AssertionError):
+            lines.append(f"{number:3d}  {what}")
+            break
+        outcomes = [outcome(served.request, served.reply) for served in journal.served]
+        outcomes += [of_effect(name, effect) for name, effect in journal.operated]
+        lines.append(f"{number:3d}  {'; '.join([what, *filter(None, outcomes)])}")
+    return lines
+
+
+def _description(world: SmallWorld, move: Move) -> str:
+    host = world.cluster.hosts.get(move.host)
+    match move.kind:
+        case "store" if host is not None:
+            request = host.asked[move.which].call.request
+            return f"{move.host}'s {type(request).__name__} reaches the store"
+        case "reply" if host is not None:
+            reply = host.replies[move.which].reply
+            return f"{move.host} receives {type(reply).__name__}"
+        case "timer":
+            return f"{move.host}: timer {move.timer}"
+        case _:
+            return _DESCRIPTIONS.get(move.kind, "{host}: {kind}").format(
+                host=move.host, kind=move.kind
+            )
+
+
+_DESCRIPTIONS = {
+    "saved": "{host} has written its state to disk",
+    "switched": "{host}'s callbacks have run",
+    "start": "{host} starts",
+    "replace": "{host} is stopped and gets the next version",
+    "replace in place": "{host}'s software is replaced while it runs",
+    "stop": "{host} is asked to stop for the version before",
+    "put back": "{host} starts with the version before",
+    "wait": "seconds pass",
+    "crash": "{host} dies",
+    "pause": "{host} is paused",
+    "resume": "{host} resumes",
+    "stall": "{host}'s subscriptions stall",
+    "unstall": "{host}'s subscriptions deliver again",
+    "lag": "the store begins to lose its writes",
+    "lose": "the copy takes over, without the lost writes",
+}

@@ -1,0 +1,126 @@
+"""Faults of the network: lost, late, duplicate and reordered messages, and partitions."""
+
+from __future__ import annotations
+
+from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.network import CALM_DELAY_S
+
+_WHILE_S = (0.5, 4.0)
+
+
+def lose(fault: Injection) -> bool:
+    """Drop a random share of all network messages for a few seconds.
+
+    Always return True, which means that the fault was injected.
+    """
+    fault.set_for_a_while(fault.world.network, "loss", fault.rng.choice((0.05, 0.2)), *_WHILE_S)
+    return True
+
+
+def duplicate(fault: Injection) -> bool:
+    """Deliver some requests a second time, much later.
+
+    Always return True, which means that the fault was injected.
+    """
+    fault.set_for_a_while(fault.world.network, "duplication", 0.2, *_WHILE_S)
+    return True
+
+
+def delay(fault: Injection) -> bool:
+    """Delay all network messages for a while, so that some overtake others.
+
+    Always return True, which means that the fault was injected.
+    """
+    network = fault.world.network
+    network.delay_s = (0.001, fault.rng.choice((0.05, 0.4)))
+    fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", CALM_DELAY_S))
+    return True
+
+
+@on_a_machine
+def slow_link(fault: Injection, machine: Machine) -> None:
+    """Delay the messages to and from a random machine for a few seconds."""
+    link = machine.link
+    link.delay_s = fault.rng.choice((0.1, 0.6))
+
+    def heal() -> None:
+        if link.times_out:
+            link.cut_until_s = fault.world.agenda.now_s
+        link.delay_s = 0.0
+
+    fault.later(1.0, 8.0, heal)
+
+
+def cut_locks(fault: Injection) -> bool:
+    """Cut a random machine off from the extra servers that vote in the master's election.
+
+    The store, which also votes, stays reachable. Return False if the fault could not happen, for
+    example because there are no extra servers.
+    """
+    return bool(fault.world.locks) and cut(fault, ("locks_cut",))
+
+
+@on_a_machine
+def cut(
+    fault: Injection,
+    machine: Machine,
+    flags: tuple[str, ...],
+    for_s: tuple[float, float] = (0.2, 10.0),
+) -> None:
+    """Cut some connections of a random machine for a while.
+
+    `flags` names the attributes of the machine's `Link` that are set meanwhile, such as
+    "requests_cut".
+    """
+    for flag in flags:
+        setattr(machine.link, flag, True)
+
+    def heal() -> None:
+        for flag in flags:
+            setattr(machine.link, flag, False)
+        reconnect(fault, machine)
+
+    fault.later(*for_s, heal)
+
+
+def reconnect(fault: Injection, machine: Machine) -> None:
+    """Record that a machine's disconnection has ended, and renew its broadcast subscriptions."""
+    machine.link.cut_until_s = fault.world.agenda.now_s
+    fault.world.network.resubscribe(machine)
+
+
+def part(fault: Injection) -> bool:
+    """Keep two halves of the cluster from exchanging gossip packets; both still reach the store.
+
+    Return False if the nodes do not gossip.
+    """
+    network, places = fault.world.network, sorted(fault.world.machines)
+    if not fault.world.config.gossip_s:
+        return False
+    half = frozenset(fault.rng.sample(places, len(places) // 2))
+    fault.set_for_a_while(network, "parted", half, 0.5, 10.0)
+    return True
+
+
+def disturb_gossip(fault: Injection, flag: str) -> bool:
+    """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while.
+
+    `flag` is one of these two words. Gossip packets are those that nodes send to each other
+    directly. Return False if no node is running, or the nodes do not gossip.
+    """
+    return fault.world.config.gossip_s > 0 and fault.strike(
+        lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
+    )
+
+
+@on_a_machine
+def disturb_bus(fault: Injection, machine: Machine, flag: str) -> None:
+    """Drop ("bus_cut") or reorder ("bus_reorders") a machine's broadcasts for a while."""
+    setattr(machine.link, flag, True)
+
+    def heal() -> None:
+        setattr(machine.link, flag, False)
+        fault.world.network.resubscribe(machine)
+
+    fault.later(0.1, 3.0, heal)

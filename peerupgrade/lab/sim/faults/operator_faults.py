@@ -1,0 +1,661 @@
+"""Simulated operators, who act at bad moments.
+
+They replace software, keep the acting version from rising, exclude members, and downgrade. Each
+action returns False if it could not happen in the current state.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from random import Random
+
+from peerupgrade.core.messages.inputs import Resign, SetAway, Stop
+from peerupgrade.core.messages.requests import Exclude, SetDowngrade, SetFreezes, SetHold
+from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.holds import Freeze
+from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.record import Downgrade
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.acting import DecisionKind
+from peerupgrade.core.raising.downgrade import RequestDowngrade
+from peerupgrade.core.raising.repartition import ChangePartitions
+from peerupgrade.core.rollout import commands
+from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.lab.sim.faults.node_faults import arm_at
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.orchestrator import BUDGET, Orchestrator
+
+
+def _around(*kinds: DecisionKind) -> tuple[str, ...]:
+    """Name the moments just before and after the master stores these kinds of decisions.
+
+    These moments are crash points, at which the simulator can make a node fail.
+    """
+    return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
+
+
+_DOWNGRADE_POINTS = _around(
+    DecisionKind.FORMATS_ENFORCED, DecisionKind.LOWERED, DecisionKind.DOWNGRADE_REFUSED
+)
+_ROLLOUT_POINTS = _around(
+    DecisionKind.PREPARING,
+    DecisionKind.STAGE_ENDED,
+    DecisionKind.PROBATION_DUE,
+    DecisionKind.PROBATION,
+    DecisionKind.PROBATION_PASSED,
+    DecisionKind.PROBATION_WITHDRAWN,
+)
+_VOID_POINTS = _around(DecisionKind.BAKE_VOID)
+_LEVEL_POINTS = _around(DecisionKind.LEVEL_RAISED)
+_REPARTITION_POINTS = _around(
+    DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
+)
+_MOVE_POINTS = ("before moverecords", "after moverecords")
+_LEAVE_POINTS = ("before leave", "after leave")
+_ARMED = 0.5  # probability that something happens at one of them
+_MOVE_ARMED = 0.1  # the same while documents are moved
+_BLIND = 0.05  # probability that an operator who is refused asks the store itself
+_REGRETS_SPOILED = 0.8  # probability that a rollout with spoiled installations is rolled back
+_REGRETS, _SIGHUPS = 0.4, 0.7  # probabilities after an older release was installed
+_CONTRADICTS, _HURRIES = 0.5, 0.3  # probabilities after an abort, and with each command
+_DOUBTS = 12  # how often an operator looks at a probation
+_TRIES_FIRST = 0.2  # probability that a rollout only prepares
+_THAWS = 0.3  # probability that a freeze is ended early
+_RESTARTS = 0.05  # probability that it only restarts the nodes
+_TASKS = 0.05  # probability that it runs a task which fails on one node
+_RETRIES = 5  # how often an operator asks to retry that task
+_REINSTALLS = 0.5  # probability that a downgrade includes the older version
+_BACK = 0.2  # probability that a rollout returns to the acting version
+_NEWER_LEVELS = 2  # protocol levels above that of this release
+_ASKS = 60  # how often an operator asks for a downgrade or a rollout before giving up
+_WATCHES = 50  # how often an operator looks for the moment to give up or to roll back
+
+
+@on_a_machine
+def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
+    """Upgrade a random node, and restart it.
+
+    `releases` is how many releases it moves ahead: 1 installs the next one, and 2 skips one. Return
+    False if no node runs, or if there is no such release.
+    """
+    if machine.version + releases >= len(fault.world.versions):
+        return False
+    fault.restart(machine, 0.05, 1.0)
+    machine.version += releases
+    return True
+
+
+def replace_in_place(fault: Injection) -> bool:
+    """Install the next release on a random agent's machine, without restarting the agent.
+
+    The agent then reads the installed version again, as on SIGHUP. Embedded nodes are left out,
+    because their program would have to restart. Return False if no agent is running, or if the
+    chosen agent already has the newest release.
+    """
+    agents = [m for m in fault.world.machines.values() if m.node and not m.has_program]
+    machine = fault.rng.choice(agents) if agents else None
+    if machine is None or machine.version + 1 >= len(fault.world.versions):
+        return False
+    machine.version += 1
+    fault.world.reload(machine)
+    return True
+
+
+def put_back(fault: Injection) -> bool:
+    """Install an older release on a random node, without taking it out of service first.
+
+    Sometimes the newer release is installed again soon. Return False if no node can go back.
+    """
+    machines = [m for m in fault.world.machines.values() if m.version and m.place == m.name]
+    if not machines:
+        return False
+    machine = fault.rng.choice(machines)
+    newer = machine.version
+    _replace(fault, machine, fault.rng.randrange(newer))
+    if fault.rng.random() < _REGRETS:
+        fault.later(0.1, 8.0, lambda: _replace(fault, machine, max(machine.version, newer)))
+    return True
+
+
+def put_back_while_baking(fault: Injection) -> bool:
+    """Wait until a bake time runs, and then install an older release, as a platform may do.
+
+    A bake time is so short that a rollback at a random time almost never meets it. Always return
+    True, which means that the fault was injected.
+    """
+    _put_back_when_baking(fault, _WATCHES)
+    return True
+
+
+def _put_back_when_baking(fault: Injection, looks: int) -> None:
+    record = fault.world.store.state.record
+    if record is not None and record.bake is not None and not record.bake.is_over:
+        arm_at(fault, fault.rng.choice(_VOID_POINTS))
+        put_back(fault)
+    elif looks:
+        fault.later(0.1, 0.2, partial(_put_back_when_baking, fault, looks - 1))
+
+
+def _replace(fault: Injection, machine: Machine, version: int) -> None:
+    """Install a release on a machine, and make its node notice the change.
+
+    The node is restarted or, if it is an agent, sometimes only told to read the installed version
+    again (SIGHUP). `version` is the index of the release in the simulation's list of releases.
+    """
+    world = fault.world
+    if world.machines.get(machine.place) is not machine or machine.version == version:
+        return
+    machine.version = version
+    machine.older_unreported = True
+    if machine.node is not None and not machine.has_program and fault.rng.random() < _SIGHUPS:
+        world.reload(machine)
+    else:
+        fault.restart(machine, 0.05, 3.0)
+
+
+@on_a_machine
+def replace_agent(fault: Injection, machine: Machine) -> None:
+    """Replace peerupgrade itself on a random node by its next release, and restart the node.
+
+    Sometimes the previous release is installed instead. The simulation models this as a change of
+    the newest protocol version that the node speaks.
+    """
+    change = -1 if fault.rng.random() < _BACK else 1
+    machine.level = min(max(LOWEST_LEVEL, machine.level + change), HIGHEST_LEVEL + _NEWER_LEVELS)
+    fault.restart(machine, 0.05, 1.0)
+
+
+def replace_all_agents(fault: Injection) -> bool:
+    """Install the next release of peerupgrade on all nodes, one after the other.
+
+    Return False if there are no machines.
+    """
+    for machine in fault.world.machines.values():
+        fault.later(0.0, 12.0, partial(_install_next_agent, fault, machine))
+    arm_at(fault, fault.rng.choice(_LEVEL_POINTS))
+    return bool(fault.world.machines)
+
+
+def _install_next_agent(fault: Injection, machine: Machine) -> None:
+    if machine.node is not None and machine.level < HIGHEST_LEVEL + _NEWER_LEVELS:
+        machine.level += 1
+        fault.restart(machine, 0.05, 1.0)
+
+
+def release(fault: Injection) -> bool:
+    """End an operator's order not to raise the acting version; return whether there was one."""
+    record = fault.world.store.state.record
+    fault.world.release_hold()
+    return record is not None and record.hold is not None
+
+
+def freeze(fault: Injection) -> bool:
+    """Forbid upgrades for a random period (a freeze), which begins now or a little later.
+
+    Sometimes the freeze is lifted early. Return False if the store has no cluster yet.
+    """
+    world, record = fault.world, fault.world.store.state.record
+    if record is None:
+        return False
+    begins_ms = world.store.now_ms(world.agenda.now_s) + fault.rng.choice((0, 0, 2000))
+    ends_ms = begins_ms + fault.rng.randint(500, 10_000)
+    frozen = Freeze(f"{begins_ms}..{ends_ms}", begins_ms, ends_ms, "operator", "holidays")
+    _set_freezes(fault, (*record.freezes, frozen))
+    if fault.rng.random() < _THAWS:
+        fault.later(0.5, 5.0, lambda: _set_freezes(fault, ()))
+    return True
+
+
+def repartition(fault: Injection) -> bool:
+    """Ask the cluster to split its shared data into another number of parts (partitions).
+
+    Return False if there is no shared data, or the request is refused.
+    """
+    world = fault.world
+    if not world.config.writes:
+        return False
+    if world.application.varied is None:
+        world.application.varied = Random(fault.rng.getrandbits(64))
+    if fault.rng.random() < _ARMED:
+        arm_at(fault, fault.rng.choice(_REPARTITION_POINTS))
+    is_accepted = world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
+    if is_accepted:  # always, because these points need a replica that is missing, too
+        arm_at(fault, fault.rng.choice(_around(DecisionKind.REPARTITION_REPEATED)))
+        if fault.rng.random() < _MOVE_ARMED:
+            arm_at(fault, fault.rng.choice(_MOVE_POINTS))
+    return is_accepted
+
+
+def _set_freezes(fault: Injection, freezes: tuple[Freeze, ...]) -> None:
+    record = fault.world.store.state.record
+    if record is not None:
+        request = SetFreezes(record.revision, freezes, HistoryKind.FROZEN, "operator", "")
+        fault.world.execute(request, "operator")
+
+
+def roll_back(fault: Injection) -> bool:
+    """Put the previous release back on running nodes whose release is above the acting version.
+
+    Return False if there is no node that can go back.
+    """
+    record = fault.world.store.state.record
+    if record is None or record.acting is None:
+        return False
+    ahead = [
+        machine
+        for machine in fault.world.machines.values()
+        if machine.node is not None and fault.world.versions[machine.version] > record.acting
+    ]
+    taken_back = [stop_for_older(fault, machine) for machine in ahead]
+    return any(taken_back)
+
+
+def stop_for_older(fault: Injection, machine: Machine) -> bool:
+    """Stop a random node, and install the previous release once the store knows of the stop.
+
+    Without that wait, the acting version could rise meanwhile and lock the node out (R26). Return
+    False if the node cannot go back to an older release.
+    """
+    if machine.version == 0:
+        return False
+    remembered = machine.disk.record
+    lower = fault.world.versions[machine.version - 1]
+    if remembered and remembered.acting and lower < remembered.acting:
+        return False
+    fault.world.feed(machine, Stop(leave=False))
+    fault.later(1.5, 3.0, lambda: _install_older(fault, machine))
+    return True
+
+
+def _install_older(fault: Injection, machine: Machine) -> None:
+    member = fault.world.store.state.members.get(machine.name)
+    record = fault.world.store.state.record
+    away = member is not None and member.membership is MembershipState.AWAY
+    if machine.node is not None or not away or not fault.world.store.up:
+        return
+    lower = fault.world.versions[machine.version - 1] if machine.version else None
+    if lower and record and record.acting and record.acting <= lower:
+        machine.version -= 1
+    fault.world.revive(machine)
+
+
+def lower_acting_version(fault: Injection) -> bool:
+    """Ask the cluster to lower its acting version, and later let that version rise again.
+
+    A refused request is retried. At random, the simulated operator also has the older release
+    installed on the nodes. Sometimes the operator skips the command's own safety check, so that the
+    master must refuse an unsafe downgrade. Return False if the store has no cluster yet.
+    """
+    _ask_for_downgrade(fault, _ASKS)
+    return fault.world.store.state.record is not None
+
+
+def refuse_downgrade(fault: Injection) -> bool:
+    """Start a downgrade that one random program fails to follow, and abort the rollout later.
+
+    The program's callback fails for every older version. Return False if no node runs, or if the
+    store has no cluster yet.
+    """
+    machine = fault.pick_machine(alive=True)
+    if machine is None:
+        return False
+    fault.set_for_a_while(machine, "refuses_older", True, 10.0, 25.0)
+    fault.later(3.0, 12.0, partial(abort_rollout, fault, rollback=False))
+    return lower_acting_version(fault)
+
+
+def _ask_for_downgrade(fault: Injection, asks: int) -> None:
+    world, record = fault.world, fault.world.store.state.record
+    older = [
+        release
+        for release in world.versions
+        if record and record.acting and release < record.acting
+    ]
+    version = fault.rng.choice(older[-2:]) if older else None
+    if version and world.command(_downgrade_to(fault, version)):
+        arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
+        fault.later(2.0, 9.0, world.release_hold)
+        return
+    if record is not None and version and world.store.up and fault.rng.random() < _BLIND:
+        asked = Downgrade(version, "operator", "slow", 0)
+        request = SetDowngrade(record.revision, asked, "downgrade", "operator", "slow")
+        world.execute(request, "operator")
+        arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
+    if asks:
+        fault.later(0.1, 1.0, lambda: _ask_for_downgrade(fault, asks - 1))
+
+
+def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | StartDowngrade:
+    if fault.rng.random() < _REINSTALLS:
+        return StartDowngrade(version, "operator", "slow", _carefully(fault))
+    return RequestDowngrade(version, "operator", "slow")
+
+
+def orchestrate(fault: Injection) -> bool:
+    """Start a simulated operator's script that upgrades one node after the other.
+
+    The script asks the store for permission before it takes a node down. Return False if the
+    maximum number of scripts is already running.
+    """
+    working = fault.world.orchestrators
+    free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
+    if not free:
+        return False
+    name = fault.rng.choice(free)
+    working[name] = Orchestrator(fault.world, fault.rng, name)
+    working[name].begin()
+    return True
+
+
+def roll_out(fault: Injection) -> bool:
+    """Start a rollout with random options; return False if none was started.
+
+    In a rollout, the cluster works through its nodes one after the other. Here it upgrades them,
+    runs a task on them, or puts the release of the acting version back on them.
+    """
+    world, record = fault.world, fault.world.store.state.record
+    newer = [
+        release
+        for release in world.versions
+        if record and record.acting and release > record.acting
+    ]
+    drawn = fault.rng.random() if record and record.acting else 1.0
+    if record and record.acting and drawn < _BACK:
+        back = fault.rng.choice((commands.StartRollout, StartDowngrade))
+        return world.command(back(record.acting, "operator", strategy=_carefully(fault)))
+    if drawn < _BACK + _TASKS:
+        return _run_failing_task(fault)
+    if drawn < _BACK + _TASKS + _RESTARTS:
+        return world.command(commands.StartTask("restart", "operator", strategy=_carefully(fault)))
+    strategy = Strategy(
+        BUDGET,
+        canary=fault.rng.choice((0, 0, 1)),
+        soak_ms=fault.rng.choice((0, 0, 1500)),
+        one_zone=True,
+        windows=fault.rng.choice(((), (), _windows(fault))),
+        failures=fault.rng.choice((0, 2)),
+        bake_ms=fault.rng.choice((0, 0, 1500)),
+        probation_ms=fault.rng.choice((0, 2500)),
+        on_unhealthy=fault.rng.choice((*OnUnhealthy,)),
+        stages=fault.rng.choice(("", "1:1s,2")),
+    )
+    first = bool(world.config.prepares) and fault.rng.random() < _TRIES_FIRST
+    started = bool(newer) and world.command(
+        commands.StartRollout(newer[0], "operator", strategy=strategy, prepare_only=first)
+    )
+    if started and fault.rng.random() < _ARMED:
+        arm_at(fault, fault.rng.choice(_ROLLOUT_POINTS))
+    if started and strategy.probation_ms:
+        _doubt(fault, _DOUBTS)
+    return started
+
+
+def roll_out_slowly(fault: Injection) -> bool:
+    """Start an upgrade that lasts long enough for a dead member to be noticed during it.
+
+    Return False if none was started.
+    """
+    world, record = fault.world, fault.world.store.state.record
+    if record is None or record.acting is None or record.acting == world.versions[-1]:
+        return False
+    strategy = Strategy(
+        BUDGET,
+        soak_ms=fault.rng.choice((0, 2000, 4000)),
+        bake_ms=fault.rng.choice((0, 15_000)),
+        on_unhealthy=fault.rng.choice((*OnUnhealthy,)),
+    )
+    newer = world.versions[world.versions.index(record.acting) + 1]
+    return world.command(commands.StartRollout(newer, "operator", strategy=strategy))
+
+
+def _run_failing_task(fault: Injection) -> bool:
+    """Let all nodes restart or run a named task, which fails on one of them.
+
+    The rollout leaves that node out, and an operator retries it. Return False if the task is
+    refused.
+    """
+    strategy, task = _carefully(fault), fault.rng.choice(("restart", "patch"))
+    if not fault.world.command(commands.StartTask(task, "operator", strategy=strategy)):
+        return False
+    machine = fault.pick_machine()
+    if machine is not None:
+        machine.step_fails = 1
+        retry = partial(fault.world.command, commands.RetryNode(machine.name, "operator"))
+        for _ in range(_RETRIES):  # most come too early or too late, and are refused
+            fault.later(0.5, 10.0, retry)
+    return True
+
+
+def _carefully(fault: Injection) -> Strategy:
+    return Strategy(BUDGET, soak_ms=fault.rng.choice((0, 1500)), failures=1)
+
+
+def _doubt(fault: Injection, looks: int) -> None:
+    """At random, roll back or pause an upgrade while its new behaviour can still be taken back.
+
+    That period, before the acting version rises, is called the probation. If the upgrade is not
+    stopped now, this function runs again after a delay, up to `looks` more times.
+    """
+    record = fault.world.store.state.record
+    if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
+        stop = commands.AbortRollout("operator", "errors", rollback=True)
+        if fault.rng.random() < _HURRIES or not fault.world.command(stop):
+            pause_rollout(fault)
+    elif looks:
+        fault.later(0.5, 2.0, partial(_doubt, fault, looks - 1))
+
+
+def _windows(fault: Injection) -> tuple[str, ...]:
+    """Return a one-minute maintenance window, which is open now or opens within a minute.
+
+    A rollout with this window upgrades nodes only during that time.
+    """
+    now_ms = fault.world.store.now_ms(fault.world.agenda.now_s)
+    minute = now_ms // 60_000 % (24 * 60) + fault.rng.choice((0, 1))
+    begin, end = (f"{edge // 60 % 24:02}:{edge % 60:02}" for edge in (minute, minute + 1))
+    return (f"{begin}-{end}",)
+
+
+def roll_out_bad(fault: Injection) -> bool:
+    """Start a rollout of a bad version, whose health probes fail wherever it is installed.
+
+    Return False if the cluster has neither health probes nor measurements after an upgrade that
+    could notice the bad version, or if no rollout was started.
+    """
+    world = fault.world
+    if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
+        return False
+    record = world.store.state.record
+    assert record is not None
+    assert record.rollout is not None
+    world.bad_release = record.rollout.version
+    fault.later(8.0, 20.0, lambda: setattr(world, "bad_release", None))
+    return True
+
+
+def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
+    """Start a rollout whose installations may go wrong, and usually roll it back later.
+
+    An installation can end in another version, or leave a version that cannot be read. If the
+    rollout is refused, it is tried up to `asks` more times. Always return True, which means that
+    the fault was injected.
+    """
+    if roll_out(fault):
+        for machine in fault.world.machines.values():
+            machine.install_ends = fault.rng.choice((None, -1, 0, 0, 1))
+        if fault.rng.random() < _REGRETS_SPOILED:
+            fault.later(1.0, 15.0, partial(abort_rollout, fault, rollback=True))
+    elif asks:
+        fault.later(0.1, 1.0, partial(roll_out_spoiled, fault, asks - 1))
+    return True
+
+
+def give_up_a_takeover(fault: Injection) -> bool:
+    """Start a rollout, and abort it or skip a node just as a new release starts beside the old.
+
+    That moment is so short that an abort at a random time almost never meets it. Always return
+    True, which means that the fault was injected.
+    """
+    _give_up_when_installed(fault, _WATCHES)
+    return True
+
+
+def _give_up_when_installed(fault: Injection, looks: int) -> None:
+    world, record = fault.world, fault.world.store.state.record
+    if record is not None and record.rollout is None:
+        roll_out(fault)
+    for machine in world.machines.values():
+        work = machine.disk.turn_progress
+        if work is not None and work.step is TurnStep.RESTART and not work.is_undoing:
+            fault.set_for_a_while(machine, "unhealthy", True, 0.7, 2.0)
+            if fault.rng.random() < 0.5:
+                abort_rollout(fault, rollback=False)
+            else:
+                world.command(commands.SkipNode(machine.name, "operator", now=_hurries(fault)))
+            return
+    if looks:
+        fault.later(0.1, 0.2, partial(_give_up_when_installed, fault, looks - 1))
+
+
+def pause_rollout(fault: Injection) -> bool:
+    """Pause the rollout for a while.
+
+    Return False if the pause is refused.
+    """
+    paused = fault.world.command(commands.PauseRollout("operator", "looking"))
+    if paused:
+        fault.later(0.5, 5.0, partial(fault.world.command, commands.ResumeRollout("operator")))
+    return paused
+
+
+def retry_or_skip(fault: Injection) -> bool:
+    """Retry the upgrade step of a random node in the rollout, or else skip that node.
+
+    Return False if there is no rollout, or if the command is refused.
+    """
+    world, record = fault.world, fault.world.store.state.record
+    if record is None or record.rollout is None or not world.machines:
+        return False
+    names = [turn.node for turn in record.rollout.turns] or sorted(world.store.state.members)
+    name = fault.rng.choice(names) if names else ""
+    again = fault.rng.random() < 0.6
+    left_out = commands.SkipNode(name, "operator", now=_hurries(fault))
+    return world.command(commands.RetryNode(name, "operator") if again else left_out)
+
+
+def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
+    """Abort the rollout, with or without a `rollback`; return False if that is refused.
+
+    Sometimes a second abort with random options follows, possibly after the rollout has ended.
+    """
+    other = commands.AbortRollout(
+        "operator", rollback=fault.rng.random() < 0.5, now=_hurries(fault)
+    )
+    if fault.rng.random() < _CONTRADICTS:
+        fault.later(0.0, 8.0, partial(fault.world.command, other))
+    return fault.world.command(
+        commands.AbortRollout("operator", rollback=rollback, now=_hurries(fault))
+    )
+
+
+def _hurries(fault: Injection) -> bool:
+    return fault.rng.random() < _HURRIES
+
+
+def leave(fault: Injection) -> bool:
+    """Make a random node leave the cluster, and start it again a few seconds later.
+
+    Return False if no node is running.
+    """
+    if fault.rng.random() < _ARMED:
+        arm_at(fault, fault.rng.choice(_LEAVE_POINTS))
+
+    def go(machine: Machine) -> None:
+        fault.world.feed(machine, Stop(leave=True))
+        fault.revive_later(1.2, 6.0, machine)
+
+    return fault.strike(go)
+
+
+@on_a_machine
+def mark_away(fault: Injection, machine: Machine) -> None:
+    """Take a random node out of service for a while, by marking it as away."""
+    fault.world.feed(machine, SetAway(True))
+    fault.later(0.2, 4.0, lambda: fault.world.feed(machine, SetAway(False)))
+
+
+def join(fault: Injection) -> bool:
+    """Start a new node with a random release, which may be too old to join; return True."""
+    machines = fault.world.machines
+    newest = max((machine.version for machine in machines.values()), default=0)
+    machine = fault.world.add(f"j{len(machines)}", fault.rng.randint(0, newest))
+    fault.world.start(machine)
+    return True
+
+
+def resign(fault: Injection) -> bool:
+    """Make the current master give up its role; return False if there is no master."""
+    for machine in fault.world.machines.values():
+        if machine.node is not None and machine.node.mastership.holding:
+            fault.world.feed(machine, Resign())
+            return True
+    return False
+
+
+def hold(fault: Injection) -> bool:
+    """Forbid the acting version to rise, as an operator can, and allow it again after a while.
+
+    Return False if the store is down.
+    """
+    if not fault.world.store.up:
+        return False
+    fault.world.execute(SetHold("operator", "looking"), "operator")
+    fault.later(0.5, 5.0, fault.world.release_hold)
+    return True
+
+
+def hold_for_a_while(fault: Injection) -> bool:
+    """Keep the acting version from rising, by an order that expires within a few seconds.
+
+    Return False if the store is down.
+    """
+    if not fault.world.store.up:
+        return False
+    until_ms = fault.world.store.now_ms(fault.world.agenda.now_s) + fault.rng.randint(200, 4000)
+    fault.world.execute(SetHold("operator", "looking", until_ms), "operator")
+    return True
+
+
+def exclude_stopped(fault: Injection) -> bool:
+    """Exclude a node whose process is certainly stopped.
+
+    Return False if no such member is found, or the store is down.
+    """
+    machine = fault.pick_machine(alive=False)
+    if machine is None or fault.world.is_running(machine.name):
+        return False
+    return _exclude(fault, machine, confirm_stopped=True)
+
+
+@on_a_machine
+def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
+    """Ask to remove a random running node from the cluster, without confirming that it stopped.
+
+    The store must refuse unless the node's membership has expired because its lease was not renewed
+    (R7). Return False if no running member is found, or the store is down.
+    """
+    return _exclude(fault, machine, confirm_stopped=False)
+
+
+def _exclude(fault: Injection, machine: Machine, *, confirm_stopped: bool) -> bool:
+    store = fault.world.store
+    member = store.state.members.get(machine.name)
+    if member is None or not store.up:
+        return False
+    request = Exclude(machine.name, "operator", "gone", confirm_stopped, member.incarnation)
+    fault.world.execute(request, "operator")
+    return True

@@ -1,0 +1,179 @@
+"""Faults of Redis servers: they restart, lose writes, refuse them, or split in two."""
+
+from __future__ import annotations
+
+from peerupgrade.adapters.memory_store import LockState
+from peerupgrade.lab.sim.faults.injection import Injection
+from peerupgrade.lab.sim.faults.network_faults import reconnect
+from peerupgrade.lab.sim.machines.observed import PartitionRestarted, WritesLost
+
+
+def restart(fault: Injection, *, loses_writes: bool) -> bool:
+    """Kill the store's server, and restart it after a random delay.
+
+    With `loses_writes`, its last writes are lost, as in a failover to a lagging replica. Return
+    False if the store is already down.
+    """
+    world, store = fault.world, fault.world.store
+    if not store.up:
+        return False
+    store.up = False
+
+    def back() -> None:
+        if loses_writes:
+            store.lose()
+            world.observe(world, WritesLost())
+        else:
+            store.restart()
+        world.network.resubscribe(*world.machines.values())
+
+    fault.later(0.1, 3.0 if loses_writes else 6.0, back)
+    return True
+
+
+def fail_over_unseen(fault: Injection) -> bool:
+    """Lose the store's last writes behind a proxy, which keeps all connections open.
+
+    Return False if the store is down.
+    """
+    world = fault.world
+    if world.store.up:
+        world.store.lose()
+        world.observe(world, WritesLost())
+    return world.store.up
+
+
+def split(fault: Injection) -> bool:
+    """Fail the store over to its replica, while some machines keep using the old primary.
+
+    This split brain ends after a few seconds. Return False if the store is down or has no replica,
+    or if there are no machines.
+    """
+    world = fault.world
+    machines = list(world.machines.values())
+    if not (world.store.with_replica and world.store.up and machines):
+        return False
+    old = world.store.abandon(world.agenda.now_s)
+    world.observe(world, WritesLost())
+    left_behind = fault.rng.sample(machines, fault.rng.randint(1, len(machines)))
+    for machine in left_behind:
+        machine.link.abandoned = old
+
+    def heal() -> None:
+        old.up = False
+        for machine in left_behind:
+            machine.link.abandoned = None
+            world.expect_report(machine)  # what it has told the old primary is lost
+            reconnect(fault, machine)
+
+    fault.later(0.3, 8.0, heal)
+    world.network.resubscribe(*machines)
+    return True
+
+
+def rename(fault: Injection) -> bool:
+    """Change the store's Redis replication id as a failover would, but keep all connections.
+
+    Always return True, which means that the fault was injected.
+    """
+    fault.world.store.rename()
+    return True
+
+
+def wipe(fault: Injection) -> bool:
+    """Empty the store (FLUSHALL).
+
+    Always return True, which means that the fault was injected.
+    """
+    fault.world.store.wipe()
+    fault.world.observe(fault.world, WritesLost())
+    return True
+
+
+def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
+    """Kill a random server of the shared data, and restart it, optionally losing last writes.
+
+    Return False if no such server is running.
+    """
+    running = [store for store in fault.world.partitions if store.up]
+    if not running:
+        return False
+    store = fault.rng.choice(running)
+    store.up = False
+
+    def back() -> None:
+        if not store.up:
+            (store.lose if loses_writes else store.restart)()
+            fault.world.observe(fault.world, PartitionRestarted(store))
+
+    fault.later(0.1, 3.0, back)
+    return True
+
+
+def lose_replica_of_partition(fault: Injection) -> bool:
+    """Cut off the replica of one server of shared data, so that no write there is durable.
+
+    The replica returns after a while. Return False if there is no such server with a replica.
+    """
+    if not (fault.world.partitions and fault.world.config.with_replica):
+        return False
+    fault.unset_for_a_while(fault.rng.choice(fault.world.partitions), "replica_up", 0.5, 5.0)
+    return True
+
+
+def fill_partition(fault: Injection) -> bool:
+    """Fill the memory of one server of shared data, so that it refuses writes for a while.
+
+    Return False if the store itself holds all shared data.
+    """
+    if not fault.world.partitions:
+        return False
+    fault.set_for_a_while(fault.rng.choice(fault.world.partitions), "full", True, 0.5, 5.0)
+    return True
+
+
+def fill(fault: Injection) -> bool:
+    """Fill the store's memory: it refuses writes for a while.
+
+    Always return True, which means that the fault was injected.
+    """
+    fault.set_for_a_while(fault.world.store, "full", True, 0.5, 5.0)
+    return True
+
+
+def lose_replica(fault: Injection) -> bool:
+    """Cut off the store's replica for a while, so that new writes would not survive a failover.
+
+    Return False if the store has no replica.
+    """
+    if fault.world.store.with_replica:
+        fault.unset_for_a_while(fault.world.store, "replica_up", 0.5, 5.0)
+    return fault.world.store.with_replica
+
+
+def jump_clock(fault: Injection) -> bool:
+    """Make the store's clock jump forward, so that keys expire early.
+
+    Do nothing and return False if nodes have leases, because leases trust that clock.
+    """
+    if fault.world.config.lease_s:
+        return False
+    fault.world.store.skew_ms += fault.rng.choice((200, 5000))
+    return True
+
+
+def lose_lock_server(fault: Injection, *, amnesia: bool) -> bool:
+    """Make one of the servers that elect the master hang or, with `amnesia`, lose its state.
+
+    An emptied server stays down for the whole lifetime of the master's lock, as the Redlock
+    algorithm requires. It has also forgotten the number of the last master's term, which tests that
+    no such number is used twice (R30). Return False if the store is the only such server.
+    """
+    if not fault.world.locks:
+        return False
+    server = fault.rng.choice(fault.world.locks)
+    if amnesia:
+        server.state = LockState()
+    down_s = fault.world.config.ttl_s if amnesia else 0.5
+    fault.unset_for_a_while(server, "up", down_s, down_s + 5.0)
+    return True

@@ -1,0 +1,124 @@
+"""The events that the simulator reports to its checker of invariants."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TypeAlias
+
+from peerupgrade.core.messages.effects import Emit, Operate, TurnStepOrder
+from peerupgrade.core.messages.replies import Reply
+from peerupgrade.core.messages.requests import Request
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.redis_servers import SimStore
+
+
+@dataclass(frozen=True, slots=True)
+class Started:
+    """A simulation event: the node on a machine has started."""
+
+    machine: Machine
+
+
+@dataclass(frozen=True, slots=True)
+class InputHandled:
+    """A simulation event: a node has handled an input, and its actions were carried out."""
+
+    machine: Machine
+
+
+@dataclass(frozen=True, slots=True)
+class EffectEmitted:
+    """A simulation event: a node has switched version, stopped serving, or logged an event."""
+
+    machine: Machine
+    effect: Operate | Emit
+
+
+@dataclass(frozen=True, slots=True)
+class StoreServed:
+    """A simulation event: a store has executed a request.
+
+    `before` is the state of the cluster before the request.
+    """
+
+    store: SimStore
+    request: Request
+    reply: Reply
+    before: ClusterRecord | None
+
+
+@dataclass(frozen=True, slots=True)
+class TakenDown:
+    """A simulation event: an upgrade script takes a node down, with the store's permission."""
+
+    machine: Machine
+
+
+@dataclass(frozen=True, slots=True)
+class StepBegins:
+    """A simulation event: a machine begins a step of its upgrade, such as drain or install."""
+
+    machine: Machine
+    order: TurnStepOrder
+
+
+@dataclass(frozen=True, slots=True)
+class StepRan:
+    """A simulation event: a step of a node's upgrade has taken effect on its machine.
+
+    The node may never learn of it, for example because it crashes first.
+    """
+
+    machine: Machine
+    order: TurnStepOrder
+
+
+@dataclass(slots=True)
+class Reading:
+    """A simulated program's read of a shared document, observed at its start and at its end.
+
+    Attributes:
+        found: The unique number of the simulated write whose value was read, or None if there is no
+            document.
+        began: Two counts from the start of the read: how often the store had lost writes, and how
+            many values the key had had. They determine which values the read may return.
+    """
+
+    key: str
+    found: int | None = None
+    began: tuple[int, int] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class WritesLost:
+    """A simulation event: the store has lost acknowledged writes, for example in a failover."""
+
+
+@dataclass(frozen=True, slots=True)
+class WitnessServed:
+    """A simulation event: an anonymous store has answered a node that had seen a lost write."""
+
+    machine: Machine
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionRestarted:
+    """A simulation event: a server of shared data has restarted, and may have lost writes."""
+
+    store: SimStore
+
+
+Observed: TypeAlias = (
+    Started
+    | InputHandled
+    | EffectEmitted
+    | StoreServed
+    | TakenDown
+    | StepBegins
+    | StepRan
+    | Reading
+    | WritesLost
+    | WitnessServed
+    | PartitionRestarted
+)

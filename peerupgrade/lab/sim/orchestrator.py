@@ -1,0 +1,138 @@
+"""Simulates an operator's script that upgrades one node after the other.
+
+For each node, the script first takes a slot, the store's permission to take a node down (R29).
+Several scripts may run at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from random import Random
+
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.core.messages.inputs import Stop
+from peerupgrade.core.messages.replies import Done, Refused
+from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.rollout.script_slots import with_budget_left
+from peerupgrade.errors import RefusedError
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.observed import TakenDown
+
+BUDGET = 1
+_ACTION_S = (0.2, 0.6)
+_STOP_S = 1.5
+_DEATHS = 0.05  # probability that the script dies, at each action
+_LOST_ANSWERS = 0.2
+
+
+@dataclass(slots=True, eq=False)
+class Orchestrator:
+    """A simulated script that upgrades one node after the other.
+
+    It asks the store for a slot before it takes a node down. If the script dies, the next script of
+    the same name takes over its slot.
+    """
+
+    world: Kernel
+    rng: Random
+    name: str
+    alive: bool = True
+
+    def begin(self) -> None:
+        """Start the simulated upgrade script.
+
+        If an earlier script of the same name still holds the slot of a node, this script upgrades
+        that node first.
+        """
+        slots = self.world.store.state.slots.values()
+        adopted = next((slot.id for slot in slots if slot.by == self.name), None)
+        machine = self.world.machines.get(adopted or "")
+        self._later(self._ask if machine is None else lambda: self._take(machine))
+
+    def _later(self, action: Callable[[], None]) -> None:
+        if self.rng.random() < _DEATHS:
+            self.alive = False
+        self.world.agenda.after(self.rng.uniform(*_ACTION_S), lambda: self._continue(action))
+
+    def _continue(self, action: Callable[[], None]) -> None:
+        if self.alive:
+            action()
+
+    def _ask(self) -> None:
+        machines = [m for m in self.world.machines.values() if self._may_upgrade(m)]
+        if not machines or not self.world.store.up:
+            self._later(self._ask)
+            return
+        self._take(self.rng.choice(machines))
+
+    def _take(self, machine: Machine) -> None:
+        given = self._is_given(machine) and self.rng.random() > _LOST_ANSWERS
+        self._later((lambda: self._take_down(machine)) if given else self.begin)
+
+    def _is_given(self, machine: Machine) -> bool:
+        if not self.world.store.up:
+            return False
+        store = self.world.store
+        seen = snapshot(store.state, store.now_ms(self.world.agenda.now_s), store.identity)
+        try:
+            request = with_budget_left(seen, TakeSlot(machine.name, self.name, BUDGET))
+        except RefusedError:
+            return False
+        return isinstance(self.world.execute(request, self.name), Done)
+
+    def _may_upgrade(self, machine: Machine) -> bool:
+        record = self.world.store.state.record
+        named = self.world.machines.get(machine.name) is machine  # and no impostor
+        if machine.node is None or not named or record is None or record.acting is None:
+            return False
+        installed = self.world.versions[machine.version]
+        return installed == record.acting and machine.version + 1 < len(self.world.versions)
+
+    def _take_down(self, machine: Machine) -> None:
+        """Stop a node and upgrade it, if the script still has its slot.
+
+        The store is asked again at the last moment, because the member may have restarted. Without
+        the permission, the script starts over. If the node may not be upgraded now, the script
+        gives the permission back.
+        """
+        world = self.world
+        if not self._is_given(machine):
+            self._later(self.begin)
+        elif not self._may_upgrade(machine):
+            # A predecessor may have taken down what does not operate.
+            operates = any(node.id == machine.name for node in world.operating())
+            outcome = SlotOutcome.UNUSED if operates else SlotOutcome.UP
+            self._later(lambda: self._wait_for(machine.name, outcome))
+        else:
+            world.observe(world, TakenDown(machine))
+            world.feed(machine, Stop(leave=self.rng.random() < 0.5))
+            world.agenda.after(_STOP_S, lambda: _install(world, machine))
+            self._later(lambda: self._wait_for(machine.name))
+
+    def _wait_for(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
+        """Give back the slot, and then continue with the next node.
+
+        This is retried until the store accepts it, or no longer knows the permission. With the
+        `outcome` UP, the store accepts it once the node has been down and serves again. UNUSED says
+        that the node was never taken down, so no restart is awaited.
+        """
+        if self.world.store.up:
+            reply = self.world.execute(ReturnSlot(node_id, self.name, outcome), self.name)
+            forgotten = isinstance(reply, Refused) and reply.rule == Rule.NO_SLOT
+            if isinstance(reply, Done) or forgotten:
+                self._later(self._ask)
+                return
+        self._later(lambda: self._wait_for(node_id, outcome))
+
+
+def _install(world: Kernel, machine: Machine) -> None:
+    """Kill a node if it still runs, install the next release, and start the node again.
+
+    The caller has already asked the node to stop, and has given it time to do so gracefully.
+    """
+    world.kill(machine)
+    machine.version = min(machine.version + 1, len(world.versions) - 1)  # it may have it already
+    world.revive(machine)

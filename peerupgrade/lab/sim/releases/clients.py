@@ -1,0 +1,104 @@
+"""Checks a rollout from the side of its clients and of the pipeline that waits for it (S48-S50).
+
+The facts come from the simulated programs, never from what members report or the core concludes.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.raising.blockers import is_switch_pending
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.observed import Observed, StepBegins, StoreServed
+from peerupgrade.lab.sim.releases.hosts import Hosts
+from peerupgrade.lab.sim.releases.programs import NEW, OLD, Flaw
+
+
+@dataclass(slots=True)
+class Clients:
+    """Watches the programs during rollouts with a given budget.
+
+    Attributes:
+        notice_s: How long a failure may go unnoticed, because no probe or check has met it yet.
+        is_green: Whether `upgrade start --wait` would have exited with 0 by now.
+    """
+
+    coverage: Coverage
+    budget: int
+    notice_s: float
+    is_green: bool = False
+
+    def observe(self, world: Kernel, what: Observed) -> None:
+        """Check the invariants after an event of the simulation."""
+        assert isinstance(world, Hosts)
+        match what:
+            case StepBegins(machine, order) if order.progress.step is TurnStep.DRAIN:
+                self._check_drain(world, machine, order.progress.version == world.versions[OLD])
+            case StoreServed(store, _, _, before) if before and (record := store.state.record):
+                if store.verified_record and before.acting != record.acting == world.versions[NEW]:
+                    self._check_raise(world)
+                self._check_pipeline(world)
+            case _:
+                pass
+
+    def _broken(self, world: Hosts, ago_s: float = 0.0) -> list[str]:
+        """List the machines whose failure could have been noticed `ago_s` seconds ago."""
+        return [
+            name
+            for name, machine in world.machines.items()
+            if world.programs.broken_for_s(machine) > self.notice_s + ago_s
+        ]
+
+    def _check_drain(self, world: Hosts, machine: Machine, goes_back: bool) -> None:
+        programs, record = world.programs, machine.disk.record
+        turn = record.rollout.turn_of(machine.name) if record and record.rollout else None
+        if turn is None:
+            return
+        # The order can be old, if the node or the store has been down since.
+        ago_s = (world.store.now_ms(world.agenda.now_s) - turn.at_ms) / 1000
+        broken = self._broken(world, ago_s)
+        if broken:
+            self.coverage.note("S48")
+        if programs.flaw is Flaw.BREAKS_OLD:
+            if machine.name in broken and turn.version == world.versions[NEW]:
+                require(f"S49: {machine.name} gets the release that has broken it")
+            if goes_back:
+                return  # stopping this program is the repair
+        gets_fix = machine.version == NEW and turn.version > world.versions[NEW]
+        if gets_fix and programs.flaw.is_hidden:
+            return  # checks have ended with the abort, so all nodes with that release look alike
+        down = sorted(programs.drained.union(broken))
+        if ago_s < self.notice_s and programs.serves(machine) and len(down) >= self.budget:
+            require(f"S48: {machine.name} works and is drained, although {down} spend the budget")
+
+    def _check_raise(self, world: Hosts) -> None:
+        for name in self._broken(world):
+            if world.machines[name].node is not None:
+                require(f"S49: the version rises, although the release has failed on {name}")
+
+    def _check_pipeline(self, world: Hosts) -> None:
+        store, record = world.store, world.store.state.record
+        ended = record.rollout_end if record is not None and record.rollout is None else None
+        if self.is_green or record is None or ended is None or ended.aborted or ended.rollback:
+            return
+        seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
+        if is_switch_pending(seen, seen.now_ms):  # this answer is what is being checked
+            return
+        self.is_green = True
+        self.coverage.note("S50")
+        for name, machine in world.machines.items():
+            if name in ended.skipped or machine.node is None:
+                continue
+            process = world.programs.process_on(machine)
+            if process and not (
+                process.is_whole and world.versions[process.release] == ended.version
+            ):
+                require(f"S50: --wait exits with 0, and {name} does not run the whole release")
+            has_switched = machine.node.membership.operating in (None, ended.version)
+            if not (has_switched or record.hold or ended.skipped):
+                require(f"S50: --wait exits with 0, and {name} has not switched")

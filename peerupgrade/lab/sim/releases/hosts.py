@@ -1,0 +1,110 @@
+"""A simulated cluster of agents whose steps, probes and checks act on the simulated programs."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import partial
+
+from peerupgrade.core.messages import effects, inputs
+from peerupgrade.core.messages.inputs import StepOutcome
+from peerupgrade.core.model.checks import Sample
+from peerupgrade.core.model.rollout import TurnProgress, TurnStep
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.rollout.interruptions import was_install_completed
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.observed import StepBegins
+from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
+from peerupgrade.lab.sim.world import World
+
+_STEP_S = (0.05, 0.6)
+_REBOOT_S = 2.0
+
+
+@dataclass(slots=True)
+class Hosts(World):
+    """A world in which each machine has an agent and a program behind a load balancer."""
+
+    programs: Programs = field(init=False)
+    _has_broken_install: bool = False
+
+    def lowest_supported(self, version: int) -> Version:
+        """Return the first version, so that a fixed release can skip the bad one."""
+        return self.versions[min(version, OLD)]
+
+    def why_unhealthy(self, machine: Machine) -> str:
+        """Return the error of a health probe; "" if it succeeds."""
+        return "" if self.programs.answers_probes(machine) else "no answer"
+
+    def perform(self, machine: Machine, effect: effects.Effect) -> None:
+        """Run steps and checks against the programs, and everything else as in any world."""
+        match effect:
+            case effects.RunTurnStep(order):
+                if not order.check_only:
+                    self.observe(self, StepBegins(machine, order))
+                end = partial(self._end_step, machine, order)
+                self.act_later(machine, self.rng.uniform(*_STEP_S), end)
+            case effects.MeasureChecks():
+                # A program that has yet to start after a reboot has given no wrong answer.
+                runs = self.programs.process_on(machine) is not None
+                errors = Sample(float(runs and not self.programs.works(machine)))
+                samples = {check.name: errors for check in self.config.checks}
+                self.feed_later(machine, 0.0, inputs.ChecksMeasured(effect.call, samples))
+            case _:
+                World.perform(self, machine, effect)
+
+    def _end_step(self, machine: Machine, order: effects.TurnStepOrder) -> None:
+        if order.check_only:
+            outcome = self._check(machine, order.progress)
+        else:
+            outcome = StepOutcome.DONE if self._run(machine, order.progress) else StepOutcome.FAILED
+        # After each step, an agent reads the version of the running program, or else of the disk.
+        process = self.programs.process_on(machine)
+        if process is None or process.release == machine.version:
+            self.reload(machine)
+        self.feed(machine, inputs.TurnStepEnded(order, outcome))
+
+    def _check(self, machine: Machine, progress: TurnProgress) -> StepOutcome:
+        if progress.step is not TurnStep.INSTALL:
+            return StepOutcome.NOT_DONE
+        return StepOutcome.of(was_install_completed(progress, self.versions[machine.version]))
+
+    def _run(self, machine: Machine, progress: TurnProgress) -> bool:
+        """Carry out a step, and return whether it has succeeded."""
+        programs = self.programs
+        match progress.step:
+            case TurnStep.DRAIN:
+                programs.drained.add(machine.name)
+            case TurnStep.UNDRAIN:
+                programs.drained.discard(machine.name)
+            case TurnStep.INSTALL:
+                return self._install(machine, progress.version)
+            case TurnStep.RESTART:
+                return self._restart(machine)
+            case TurnStep.VERIFY:
+                return programs.flaw_on(machine) is not Flaw.FAILS_VERIFY
+            case _:
+                pass
+        return True
+
+    def _install(self, machine: Machine, version: Version) -> bool:
+        """Install in two parts, of which the first changes the version, as `git checkout` does."""
+        machine.version = self.versions.index(version)
+        flaw = self.programs.flaw_on(machine)
+        if self._has_broken_install or flaw not in (Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS):
+            self.programs.half_installed.discard(machine.name)
+            return True
+        self._has_broken_install = True
+        self.programs.half_installed.add(machine.name)
+        if flaw is Flaw.HALF_INSTALLED:
+            self.kill(machine)
+            self.agenda.after(_REBOOT_S, partial(self.revive, machine))
+        return False
+
+    def _restart(self, machine: Machine) -> bool:
+        flaw = self.programs.flaw_on(machine)
+        if self.config.supervision is not None and flaw is Flaw.EXITS_AT_ONCE:
+            return False
+        if self.config.takes_over and flaw is Flaw.NEVER_HEALTHY:
+            return False
+        self.programs.launch(machine)
+        return True

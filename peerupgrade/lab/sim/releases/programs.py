@@ -1,0 +1,161 @@
+"""Simulated programs that really serve or do not, whatever their nodes report."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from enum import StrEnum
+from functools import partial
+from math import inf
+
+from peerupgrade.core.messages.inputs import ProgramChanged, ProgramState
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.program_runner import ProgramRunner
+
+OLD, NEW, FIXED = range(3)  # the releases, of which only `NEW` has a flaw
+_AT_ONCE_S = 0.05
+_SLOW_START_S = 13.0  # longer than a rollout waits for an unhealthy program to recover
+_RESTART_S = 0.5
+
+
+class Flaw(StrEnum):
+    """What is wrong with a release. Each value completes "The release ..."."""
+
+    NONE = "works"
+    STARTS_SLOWLY = "starts slowly"
+    HALF_INSTALLED = "is half installed when its machine reboots"
+    INSTALL_FAILS = "fails once in the middle of its installation"
+    EXITS_AT_ONCE = "exits at once"
+    EXITS_LATER = "exits later"
+    NEVER_HEALTHY = "never becomes healthy"
+    HANGS_LATER = "hangs later"
+    FAILS_VERIFY = "fails its verify step"
+    FAILS_CHECKS = "answers with errors that only a check notices"
+    BREAKS_OLD = "breaks the old nodes"
+
+    @property
+    def is_harmless(self) -> bool:
+        """True if the release works once it is completely installed and has started."""
+        return self in (Flaw.NONE, Flaw.STARTS_SLOWLY, Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS)
+
+    @property
+    def is_hidden(self) -> bool:
+        """True if the program keeps running and passes its health probes."""
+        return self in (Flaw.FAILS_VERIFY, Flaw.FAILS_CHECKS)
+
+
+@dataclass(slots=True, eq=False)
+class Process:
+    """One start of a program.
+
+    Attributes:
+        is_whole: Whether its installation was complete. Half a release passes its probes.
+        crashed_s: When this release first crashed here. Nobody can rely on it after that.
+    """
+
+    release: int
+    flaw: Flaw
+    is_whole: bool
+    started_s: float
+    life: int
+    crashed_s: float = inf
+    has_exited: bool = False
+
+
+@dataclass(slots=True)
+class Programs(ProgramRunner):
+    """Runs the programs of all machines, and knows which of them work.
+
+    Attributes:
+        hosts: The machines on which the flaw shows.
+        later_s: How long the release works if it fails only later.
+        half_installed: The machines with an incomplete release on their disk.
+        drained: The machines that the load balancer sends no requests.
+    """
+
+    flaw: Flaw = Flaw.NONE
+    hosts: Collection[str] = ()
+    later_s: float = 0.0
+    half_installed: set[str] = field(default_factory=set)
+    drained: set[str] = field(default_factory=set)
+    _processes: dict[str, Process] = field(default_factory=dict)
+
+    def flaw_on(self, machine: Machine) -> Flaw:
+        """Return the flaw of the release on a machine's disk."""
+        return self.flaw if machine.version == NEW and machine.name in self.hosts else Flaw.NONE
+
+    def process_on(self, machine: Machine) -> Process | None:
+        """Return the machine's program; None if it was stopped, or has died with the machine."""
+        process = self._processes.get(machine.name)
+        return process if process is not None and process.life == machine.life else None
+
+    def update(self, machine: Machine, *, runs: bool) -> None:
+        """Start the program when its node operates, and stop it when the node leaves service."""
+        if runs and self.process_on(machine) is None:
+            self.launch(machine)
+        elif not runs and not self.world.config.takes_over:
+            self._processes.pop(machine.name, None)
+            self._tell(machine, ProgramState.STOPPED)
+
+    def launch(self, machine: Machine, crashed_s: float = inf) -> None:
+        """Start the release on a machine's disk in place of the one that runs."""
+        flaw, is_whole = self.flaw_on(machine), machine.name not in self.half_installed
+        now_s = self.world.agenda.now_s
+        process = Process(machine.version, flaw, is_whole, now_s, machine.life, crashed_s)
+        self._processes[machine.name] = process
+        self._tell(machine, ProgramState.STARTED)
+        if flaw in (Flaw.EXITS_AT_ONCE, Flaw.EXITS_LATER):
+            lives_s = _AT_ONCE_S if flaw is Flaw.EXITS_AT_ONCE else self.later_s
+            self.world.agenda.after(lives_s, partial(self._crash, machine, process))
+
+    def _crash(self, machine: Machine, process: Process) -> None:
+        def restart() -> None:
+            if self.process_on(machine) is process:
+                self.launch(machine, process.crashed_s)
+
+        if self.process_on(machine) is process:
+            process.has_exited = True
+            process.crashed_s = min(process.crashed_s, self.world.agenda.now_s)
+            self._tell(machine, ProgramState.EXITED)
+            if self.world.config.supervision is not None:
+                self.world.agenda.after(_RESTART_S, restart)
+
+    def _tell(self, machine: Machine, state: ProgramState) -> None:
+        if self.world.config.supervision is not None:
+            self.world.feed_later(machine, 0.0, ProgramChanged(state, "exited with status 1"))
+
+    def answers_probes(self, machine: Machine) -> bool:
+        """True if the program passes a health probe, which does not notice every flaw."""
+        process = self.process_on(machine)
+        if process is None or process.has_exited:
+            return False
+        return process.flaw.is_hidden or process.flaw is Flaw.EXITS_LATER or self.works(machine)
+
+    def works(self, machine: Machine) -> bool:
+        """True if the program gives right answers."""
+        return self.broken_for_s(machine) < 0
+
+    def serves(self, machine: Machine) -> bool:
+        """True if the program works and gets requests."""
+        return machine.name not in self.drained and self.works(machine)
+
+    def broken_for_s(self, machine: Machine) -> float:
+        """Return for how long the program has not worked; a negative number if it works."""
+        process = self.process_on(machine)
+        since_s = machine.died_s if process is None else self._breaks_at_s(process)
+        return self.world.agenda.now_s - since_s
+
+    def _breaks_at_s(self, process: Process) -> float:
+        if process.release == OLD:
+            others = filter(None, map(self.process_on, self.world.machines.values()))
+            harmful = (other.started_s for other in others if other.flaw is Flaw.BREAKS_OLD)
+            return min(harmful, default=inf)
+        match process.flaw:
+            case Flaw.EXITS_AT_ONCE | Flaw.NEVER_HEALTHY | Flaw.FAILS_VERIFY:
+                return process.started_s
+            case Flaw.HANGS_LATER | Flaw.FAILS_CHECKS:
+                return process.started_s + self.later_s
+            case Flaw.STARTS_SLOWLY if self.world.agenda.now_s < process.started_s + _SLOW_START_S:
+                return process.started_s
+            case _:
+                return process.crashed_s

@@ -1,0 +1,269 @@
+"""Rolls out one release with a flaw, while at most one other thing goes wrong.
+
+Theory of operation: among the many faults of a seed, no outcome can be demanded of a rollout until
+operators have helped. So each seed also runs this quiet world, in which the right outcome is known.
+Its operator acts only where the guide says that one must.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+from random import Random
+
+from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.messages.requests import ReturnSlot, SetHold, SlotOutcome, TakeSlot
+from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.probing import Probing
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
+from peerupgrade.core.rollout.commands import AbortRollout, OperatorCommand, StartRollout
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.releases.clients import Clients
+from peerupgrade.lab.sim.releases.hosts import Hosts
+from peerupgrade.lab.sim.releases.programs import FIXED, NEW, OLD, Flaw, Programs
+
+_PROBING = Probing(interval_s=1.0, wait_s=20.0)
+_SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=20.0)
+_CHECK = Check(name="errors", at_most=0.1, samples=2, interval_s=1.0)
+_NOTICE_S = 1.5  # one probe or sample, and its report
+_PATIENCE_S = 240.0
+_OPERATOR = "operator"
+
+
+class Mishap(StrEnum):
+    """What else happens during the rollout."""
+
+    NONE = "nothing else happens"
+    REBOOT = "a machine reboots"
+    DEAD_HOST = "a machine dies as the rollback begins"
+    STORE_DOWN = "the store is down for a while"
+    LOST_WRITES = "the store loses its last writes in the raise"
+    HOLD = "an operator holds the version"
+    SLOT = "an operator has a slot"
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """A cluster, a release, and the circumstances of its rollout.
+
+    Attributes:
+        hosts: The machines on which the flaw shows.
+        goes_on: Whether the operator answers a pause with another rollout instead of a rollback.
+    """
+
+    config: WorldConfig
+    strategy: Strategy
+    flaw: Flaw
+    hosts: tuple[str, ...]
+    mishap: Mishap
+    goes_on: bool
+
+    def __str__(self) -> str:
+        return (
+            f"{self.config.nodes} agents roll out a release that {self.flaw}"
+            f" (on {', '.join(self.hosts)}), with --budget {self.strategy.budget} and"
+            f" --on-unhealthy {self.strategy.on_unhealthy}, and {self.mishap}"
+        )
+
+
+def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None = None) -> Scenario:
+    """Choose a scenario at random, apart from what is given."""
+    flaw, nodes = flaw or rng.choice(list(Flaw)), rng.choice((2, 3, 3, 4, 5))
+    supervision = rng.choice((None, _SUPERVISION, _SUPERVISION))
+    config = WorldConfig(
+        nodes=nodes,
+        bootstrap_expect=nodes,
+        probing=_PROBING,
+        supervision=supervision,
+        takes_over=supervision is not None and rng.choice((False, True)),
+        checks=(_CHECK,) if flaw is Flaw.FAILS_CHECKS else (),
+    )
+    strategy = Strategy(
+        budget=rng.choice((1, 1, 2)),
+        soak_ms=rng.choice((0, 2000)),
+        bake_ms=rng.choice((0, 15_000)),
+        on_unhealthy=rng.choice((OnUnhealthy.ALL, *OnUnhealthy)),
+    )
+    names = tuple(f"n{index}" for index in range(nodes))
+    hosts = names if flaw is Flaw.BREAKS_OLD else rng.choice((names, (rng.choice(names),)))
+    goes_on = flaw is not Flaw.BREAKS_OLD and rng.choice((False, True))
+    mishap = mishap or rng.choice(list(Mishap))
+    if flaw is Flaw.STARTS_SLOWLY and mishap is Mishap.REBOOT:
+        mishap = Mishap.NONE  # outside its turn, a program that starts this slowly has failed
+    return Scenario(config, strategy, flaw, hosts, mishap, goes_on)
+
+
+class ScenarioRun:
+    """Plays one scenario in a world of its own."""
+
+    def __init__(
+        self, scenario: Scenario, rng: Random, coverage: Coverage, *, tracing: bool = False
+    ) -> None:
+        self._scenario, self._rng = scenario, rng
+        self._clients = Clients(coverage, scenario.strategy.budget, _NOTICE_S)
+        self.world = world = Hosts(scenario.config, rng, self._clients.observe, tracing=tracing)
+        world.programs = Programs(world, rng, scenario.flaw, scenario.hosts, rng.uniform(1.5, 12.0))
+        self._machines = [Machine(f"n{n}", OLD, False, f"n{n}") for n in range(world.config.nodes)]
+        world.machines.update({machine.name: machine for machine in self._machines})
+
+    def play(self) -> None:
+        """Roll out the release, and check how that ends.
+
+        Raises:
+            ViolationError: The clients have seen something that must not happen.
+        """
+        world, scenario = self.world, self._scenario
+        world.narrate(f"in another cluster, {scenario}")
+        for machine in self._machines:
+            world.start(machine)
+        self._expect(lambda: self._all_serve(OLD), "the cluster does not form")
+        self._wait(3.0)
+        self._start(NEW)
+        self._suffer(scenario.mishap, self._rng.choice(self._machines))
+        self._expect(self._has_stopped, "the rollout neither ends nor pauses")
+        if self._record.rollout is not None:
+            self._answer_pause()
+        elif self._record.rollout_end is not None and self._record.rollout_end.rollback:
+            self._clients.coverage.note("S49")
+            require("S49: a working release is rolled back" if scenario.flaw.is_harmless else None)
+            self._expect(lambda: self._all_serve(OLD), "the previous release does not serve")
+        elif scenario.flaw.is_harmless:
+            self._expect(lambda: self._clients.is_green, "--wait does not end")
+
+    def _answer_pause(self) -> None:
+        scenario, rollout = self._scenario, self._record.rollout
+        assert rollout is not None
+        is_too_late = self._record.acting != self.world.versions[OLD]
+        is_unattended = scenario.strategy.on_unhealthy is OnUnhealthy.ALL and not is_too_late
+        # An old node that has just rebooted may have failed for that reason, and an installation
+        # that was interrupted twice is not repeated again.
+        rebooted = scenario.mishap is Mishap.REBOOT
+        is_unclear = rebooted and scenario.flaw in (Flaw.BREAKS_OLD, Flaw.HALF_INSTALLED)
+        needs_operator = scenario.flaw is Flaw.INSTALL_FAILS or is_unclear
+        if (is_unattended or scenario.flaw.is_harmless) and not needs_operator:
+            require(f"S49: the rollout needs an operator: {rollout.pause and rollout.pause.reason}")
+        release = OLD
+        if scenario.goes_on or is_too_late:
+            self._order(AbortRollout(_OPERATOR))
+            self._expect(lambda: self._record.rollout is None, "the abort does not end")
+            release = NEW if scenario.flaw.is_harmless else FIXED
+            self._start(release)
+        else:
+            self._order(AbortRollout(_OPERATOR, rollback=True))
+        self._expect(
+            lambda: self._record.rollout is None and self._all_serve(release),
+            f"{self.world.versions[release]} does not serve after the operator's command",
+        )
+
+    # --- mishaps ----------------------------------------------------------------------------------
+
+    def _suffer(self, mishap: Mishap, victim: Machine) -> None:
+        world = self.world
+        match mishap:
+            case Mishap.NONE:
+                pass
+            case Mishap.REBOOT:
+                self._wait(self._rng.uniform(0.0, 25.0))
+                world.kill(victim)
+                self._wait(2.0)
+                world.revive(victim)
+            case Mishap.DEAD_HOST:
+                self._lose_host(victim)
+            case Mishap.STORE_DOWN:
+                self._wait(self._rng.uniform(0.0, 25.0))
+                world.store.up = False
+                self._wait(4.0)
+                world.store.restart()
+                world.network.resubscribe(*self._machines)
+            case Mishap.LOST_WRITES:
+                self._lose_writes()
+            case Mishap.HOLD:
+                world.execute(SetHold(_OPERATOR, "until Monday"), _OPERATOR)
+            case Mishap.SLOT:
+                self._keep_slot(victim)
+
+    def _lose_host(self, victim: Machine) -> None:
+        def rolls_back() -> bool:
+            return self._record.rollout is not None and self._record.rollout.rollback
+
+        self._run_until(lambda: rolls_back() or self._has_stopped())
+        if rolls_back():
+            self.world.kill(victim)
+            others = [machine for machine in self._machines if machine is not victim]
+            self._expect(
+                lambda: all(map(self.world.programs.serves, others)),
+                f"the repair of the others waits for the dead {victim.name}",
+            )
+            self.world.revive(victim)
+
+    def _lose_writes(self) -> None:
+        """Set the store back to the last turn, and let that node be the last to notice."""
+        world = self.world
+
+        def last_away() -> list[str]:
+            members = world.store.state.members.values()
+            old = [member for member in members if member.installed == world.versions[OLD]]
+            is_last_turn = [member.membership for member in old] == [MembershipState.AWAY]
+            return [old[0].id] if is_last_turn else []
+
+        self._run_until(lambda: bool(last_away()) or self._has_stopped())
+        world.store.replicate()
+        for name in last_away():
+            self._run_until(self._has_stopped)
+            world.pause(world.machines[name], self._rng.uniform(0.0, 12.0))
+            self._wait(self._rng.uniform(0.0, 0.2))
+            world.store.lose()
+            world.network.resubscribe(*self._machines)
+            self._run_until(lambda: world.store.verified_record is not None)
+
+    def _keep_slot(self, victim: Machine) -> None:
+        world = self.world
+        world.execute(TakeSlot(victim.name, _OPERATOR, 1), _OPERATOR)
+        if self._scenario.strategy.budget > 1:
+            self._expect(lambda: bool(world.programs.drained), "a slot stalls the rollout")
+        self._wait(self._rng.uniform(0.0, 20.0))
+        world.execute(ReturnSlot(victim.name, _OPERATOR, SlotOutcome.UNUSED), _OPERATOR)
+
+    # --- commands and waits -----------------------------------------------------------------------
+
+    @property
+    def _record(self) -> ClusterRecord:
+        assert self.world.store.state.record is not None
+        return self.world.store.state.record
+
+    def _has_stopped(self) -> bool:
+        return self._record.rollout is None or self._record.rollout.pause is not None
+
+    def _all_serve(self, release: int) -> bool:
+        programs = self.world.programs
+        return all(map(programs.serves, self._machines)) and all(
+            process is not None and process.is_whole and process.release == release
+            for process in map(programs.process_on, self._machines)
+        )
+
+    def _start(self, release: int) -> None:
+        self._order(
+            StartRollout(self.world.versions[release], _OPERATOR, "", self._scenario.strategy)
+        )
+
+    def _order(self, command: OperatorCommand) -> None:
+        self._expect(lambda: self.world.command(command), f"{type(command).__name__} is refused")
+
+    def _expect(self, reached: Callable[[], bool], problem: str) -> None:
+        require(None if self._run_until(reached) else f"S49: {problem}")
+
+    def _wait(self, duration_s: float) -> None:
+        self._run_until(lambda: False, duration_s)
+
+    def _run_until(self, reached: Callable[[], bool], limit_s: float = _PATIENCE_S) -> bool:
+        end_s = self.world.agenda.now_s + limit_s
+        while not reached():
+            if not self.world.agenda.run_next(end_s):
+                return False
+        return True

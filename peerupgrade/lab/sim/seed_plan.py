@@ -1,0 +1,295 @@
+"""Plans a simulation from its random seed before it begins: starts, upgrades and faults.
+
+Each planned event has a random generator of its own, so leaving one out does not change the others.
+That makes it possible to shrink a run that fails.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from hashlib import blake2b
+from random import Random
+
+from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.probing import Probing
+from peerupgrade.lab.sim.faults import (
+    CRASH_LOOP,
+    CUT_OFF,
+    FAULTS,
+    FIRST_FAULTS,
+    GIVEN_UP,
+    HIDDEN_FAILOVER,
+    LATER_FAULTS,
+    LOST,
+    PUT_BACK_IN_BAKE,
+    SLOW_ROLLOUT,
+    Injection,
+)
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
+from peerupgrade.lab.sim.world import World
+
+FAULTS_S = 40.0
+_UPGRADES_S = (7.0, 22.0)
+_SYNC_S = (0.2, 2.0)  # between two syncs of the store's disk or replica
+_ODDS = 0.4  # probability that a seed uses a kind of fault
+_TIMES_MAX = 4
+_CHECK = Check(name="errors", at_most=0.5, samples=3, interval_s=0.4)
+_PROBING = Probing(interval_s=0.3, failures=2, successes=1, wait_s=4.0)
+_SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=4.0)
+_PREPARES, _HAS_PREPARE_STEP = 0.5, 0.8  # share of worlds, and of the nodes in them
+_WRITES = 0.7  # share of worlds with shared data and hooks
+_PARTITIONS = (1, 1, 1, 2, 3, 5)
+_GOSSIP_S = (*(0.0,) * 9, 2.0, 2.0, 0.5)  # mostly none: gossip makes many events
+_ARMED = (6, 14)  # traps at crash points in each seed
+
+_PLATFORMS = (11, 9)  # seeds with this divisor and remainder run containers on a platform
+# A platform replaces and renames its containers itself, so there are no rollouts and no namesakes.
+_PLATFORM_FAULTS = re.compile(
+    "node (killed$|flaps|paused|joined|cut)|node's [ra]|crash point|clock |callback|codec"
+    "|program un|step before|messages|one node|pub/sub|store|replica|lock server|installed newer"
+    "|release skip|left and|master res|hold|excluded by|downgraded|older release"
+)
+_PUTS_BACK = 0.5  # share of platforms that roll back during a bake time
+_CRASH_LOOP_S = (18.0, 28.0)  # on the other platforms, a crash loop begins in this period
+_PUT_BACK_S = (14.0, 22.0, 30.0)
+
+# Among all faults a rollout rarely gets as far as a takeover. So these seeds have only those faults
+# that concern it, and leave upgrades to rollouts.
+_TAKEOVERS = (17, 5)
+_TAKEOVER_FAULTS = re.compile(
+    "node (killed$|paused)|program un|messages|pub/sub|master res|rollout|member retried|step of"
+)
+_GIVEN_UP_S = (3.0, 12.0, 21.0, 30.0)
+
+# Most faults end before anyone could call a member dead. These seeds have long ones, during slow
+# rollouts, and their gossip is absent, working or broken.
+_LIVENESS = (7, 2)
+_LIVENESS_FAULTS = re.compile(
+    "node paused|messages|pub/sub|.*gossip|master res|rollout (pau|abo|rol)|member retried|hold"
+    "|upgrades frozen|store (killed|out of)|server's clock"
+)
+_SLOW_ROLLOUT_S = (7.0, 14.0, 21.0)
+_MIXED = 0.2  # share of worlds in which some nodes do not check in
+
+_ANONYMOUS = (5, 4)  # these seeds have an anonymous store, which also fails over behind a proxy
+
+START, UPGRADE = "node started", "node upgraded"
+
+
+@dataclass(frozen=True, slots=True)
+class Happening:
+    """An event planned for a simulation: a node's start or upgrade, or a fault.
+
+    `subject` names the machine concerned. It is "" if the machine is chosen at random when the
+    event happens. `number` identifies the event, so that a rerun can leave it out. `seed`
+    determines a fault's random choices.
+    """
+
+    number: int
+    kind: str
+    at_s: float
+    seed: int
+    subject: str = ""
+
+    @property
+    def is_fault(self) -> bool:
+        """True if this planned event is a fault, rather than a node's start or upgrade."""
+        return self.kind in FAULTS
+
+
+def child(seed: int, name: str) -> Random:
+    """Derive a separate random generator from a seed, for the purpose called `name`."""
+    return Random(int.from_bytes(blake2b(f"{seed}/{name}".encode(), digest_size=8).digest(), "big"))
+
+
+def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig:
+    """Choose the settings of a simulated cluster, such as leases and replicas, from a seed."""
+    shape = child(seed, "shape")
+    writes = child(seed, "writes").random() < _WRITES
+    config = WorldConfig(
+        nodes=nodes,
+        lock_servers=shape.choice((1, 1, 3)),
+        lease_s=shape.choice((0.0, 0.0, 6.0)),
+        with_replica=shape.random() < 0.5,
+        bootstrap_expect=shape.choice((1, nodes)),
+        gossip_s=shape.choice(_GOSSIP_S),
+        probing=shape.choice((None, _PROBING)),
+        supervision=child(seed, "supervision").choice((None, _SUPERVISION)),
+        writes=writes,
+        partitions=child(seed, "partitions").choice(_PARTITIONS),
+        checks=child(seed, "checks").choice(((), (), (_CHECK,))),
+        takes_over=child(seed, "takes over").choice((False, False, True)),
+        lasting_switches=child(seed, "lasting switches").choice((False, True)),
+    )
+    prepares = frozenset(_draw_preparing(seed, nodes))
+    names, rng = [f"n{index}" for index in range(nodes)], child(seed, "liveness")
+    older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _MIXED else ())
+    config = replace(config, prepares=prepares, checks_in=checks_in, older=older)
+    config = replace(config, anonymous=checks_in and _is_anonymous(seed))
+    if _is_platform(seed):
+        config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
+    elif _is_about_takeovers(seed):
+        config = replace(config, takes_over=True)
+    elif checks_in and _is_about_liveness(seed):
+        gossip_s, blocked = rng.choice(((0.0, 0), (0.5, 0), (0.5, 1), (0.5, nodes)))
+        config = replace(
+            config, gossip_s=gossip_s, gossip_blocked=frozenset(rng.sample(names, blocked))
+        )
+    return config if writes else replace(config, before=(), migrations=())
+
+
+def _is_platform(seed: int) -> bool:
+    return seed % _PLATFORMS[0] == _PLATFORMS[1]
+
+
+def _is_anonymous(seed: int) -> bool:
+    return seed % _ANONYMOUS[0] == _ANONYMOUS[1]
+
+
+def _is_about_takeovers(seed: int) -> bool:
+    return seed % _TAKEOVERS[0] == _TAKEOVERS[1]
+
+
+def _is_about_liveness(seed: int) -> bool:
+    return seed % _LIVENESS[0] == _LIVENESS[1]
+
+
+def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
+    """Yield the names of the simulated nodes whose upgrade has a prepare step, like a download.
+
+    For about half of the random seeds there are none. For the others, most nodes have the step.
+    """
+    if child(seed, "preparing").random() < _PREPARES:
+        for index in range(nodes):
+            if child(seed, f"preparing n{index}").random() < _HAS_PREPARE_STEP:
+                yield f"n{index}"
+
+
+def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happening]:
+    """Choose the starts, upgrades and faults of a simulation from its seed.
+
+    Each seed uses only some kinds of faults, each several times (swarm testing).
+    """
+    rng = child(seed, "plan")
+    drawn: list[tuple[str, float, str]] = []
+    for index in range(nodes):
+        drawn.append((START, rng.uniform(0.0, 1.0), f"n{index}"))
+        drawn.append((UPGRADE, rng.uniform(*_UPGRADES_S), f"n{index}"))
+    for kind in FIRST_FAULTS:
+        times = rng.randint(1, _TIMES_MAX) if rng.random() < _ODDS else 0
+        if kind == "crash point armed":
+            times = rng.randint(*_ARMED)
+        drawn += [(kind, rng.uniform(1.0, FAULTS_S), "") for _ in range(times)]
+    plan = [
+        Happening(number, kind, at_s, rng.getrandbits(64), subject)
+        for number, (kind, at_s, subject) in enumerate(drawn)
+    ]
+    plan += list(_draw_later_faults(seed, len(plan)))
+    if checks_in and _is_anonymous(seed):
+        times_s = [rng.uniform(1.0, FAULTS_S) for _ in range(rng.randint(1, _TIMES_MAX))]
+        plan += _at_times(HIDDEN_FAILOVER, times_s, len(plan), rng)
+    if _is_platform(seed):
+        kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
+        if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:
+            return kept + _at_times(CRASH_LOOP, (rng.uniform(*_CRASH_LOOP_S),), len(plan), rng)
+        return kept + _at_times(PUT_BACK_IN_BAKE, _PUT_BACK_S, len(plan), rng)
+    if _is_about_takeovers(seed):
+        kept = [
+            event for event in plan if event.kind == START or _TAKEOVER_FAULTS.match(event.kind)
+        ]
+        return kept + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
+    if checks_in and _is_about_liveness(seed):
+        kept = [
+            event for event in plan if event.kind == START or _LIVENESS_FAULTS.match(event.kind)
+        ]
+        fault = _at_times(rng.choice((LOST, CUT_OFF)), (rng.uniform(6.0, 20.0),), len(plan), rng)
+        return kept + fault + _at_times(SLOW_ROLLOUT, _SLOW_ROLLOUT_S, len(plan) + 1, rng)
+    return plan
+
+
+def _at_times(kind: str, times_s: Sequence[float], number: int, rng: Random) -> list[Happening]:
+    """Plan a fault of one kind at each of these times, numbered from `number` on."""
+    return [
+        Happening(number + index, kind, at_s, rng.getrandbits(64))
+        for index, at_s in enumerate(times_s)
+    ]
+
+
+def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
+    """Plan faults of the kinds that were added to the simulator later (`LATER_FAULTS`).
+
+    The planned events are numbered from `number` on. Each kind has a random generator of its own,
+    so that adding a kind does not change the other events of any seed.
+    """
+    for kind in LATER_FAULTS:
+        rng = child(seed, kind)
+        times = rng.randint(1, _TIMES_MAX) if rng.random() < _ODDS else 0
+        for _ in range(times):
+            yield Happening(number, kind, rng.uniform(1.0, FAULTS_S), rng.getrandbits(64))
+            number += 1
+
+
+@dataclass(slots=True)
+class Director:
+    """Carries out the planned starts, upgrades and faults of a simulation, and records them."""
+
+    world: World
+    plan: Sequence[Happening]
+    fired: Counter[str] = field(default_factory=Counter)
+    happened: list[Happening] = field(default_factory=list)
+
+    def play(self) -> None:
+        """Run the simulation through its first phase, in which the planned events happen.
+
+        That phase has a fixed length in virtual time, `FAULTS_S`.
+        """
+        agenda = self.world.agenda
+        for happening in self.plan:
+            agenda.at(happening.at_s, partial(self._happen, happening))
+        self._sync(Random(self.world.rng.getrandbits(64)))
+        while agenda.run_next(FAULTS_S):
+            pass
+
+    def _happen(self, happening: Happening) -> None:
+        world = self.world
+        match happening.kind:
+            case "node started":
+                world.start(world.add(happening.subject, world.config.first_version))
+                done = True
+            case "node upgraded":
+                done = self._upgrade(happening.subject)
+            case kind:
+                if world.tracing:
+                    world.narrate(f"fault: {kind}")
+                done = FAULTS[kind](Injection(world, Random(happening.seed)))
+        if done:
+            self.fired[happening.kind] += 1
+            self.happened.append(happening)
+
+    def _upgrade(self, name: str) -> bool:
+        """Upgrade the named machine to the simulation's second release, and restart its node.
+
+        Return False if the machine does not exist, or needs no upgrade.
+        """
+        machines = self.world.machines.values()
+        machine = next(
+            (candidate for candidate in machines if candidate.place.partition("-")[0] == name), None
+        )
+        newer = self.world.config.first_version + 1
+        if machine is None or machine.version >= newer:
+            return False
+        self.world.kill(machine)
+        machine.version = newer
+        self.world.agenda.after(0.3, partial(self.world.revive, machine))
+        return True
+
+    def _sync(self, rng: Random) -> None:
+        for store in (self.world.store, *self.world.partitions):
+            if store.up and store.replica_up:
+                store.replicate()
+        self.world.agenda.after(rng.uniform(*_SYNC_S), partial(self._sync, rng))

@@ -1,0 +1,249 @@
+"""Runs one simulation: a cluster is upgraded under faults, and must converge once they stop."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+from hashlib import blake2b
+
+from peerupgrade.core.membership.health import STEADY_S
+from peerupgrade.core.model.service import is_drained
+from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.deploys import Deploys
+from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
+from peerupgrade.lab.sim.remedies import current_blockers, help_out
+from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
+from peerupgrade.lab.sim.way_back import WayBack
+from peerupgrade.lab.sim.world import World
+from peerupgrade.testing.shrink import shortest_failure
+
+HEAL_S = 60.0
+_ANONYMOUS_S = 20.0  # up to three raises wait for witnesses (R63)
+_ALONE_S = 8.0  # before operators help
+_HELP_EVERY_S = 4.0
+_DEPLOYS_EVERY = 3  # seeds
+
+
+@dataclass(slots=True)
+class SeedResult:
+    """The result of the simulation for one random seed.
+
+    Attributes:
+        problem: The invariant that was broken, or why the upgrade did not finish after the faults
+            had ended; otherwise "".
+        fired: How often each fault happened.
+        sprung: How often a node was made to fail at each crash point, which is the moment just
+            before or after an action such as a write to disk.
+        exercised: How often each invariant could have broken.
+        digest: A hash of the final state and the log of events, which shows whether two runs were
+            the same.
+    """
+
+    seed: int
+    problem: str = ""
+    events: int = 0
+    simulated_s: float = 0.0
+    raises: int = 0
+    fired: Counter[str] = field(default_factory=Counter)
+    sprung: Counter[str] = field(default_factory=Counter)
+    exercised: Counter[str] = field(default_factory=Counter)
+    happened: list[Happening] = field(default_factory=list)
+    trace: list[str] = field(default_factory=list)
+    story: list[str] = field(default_factory=list)
+    digest: str = ""
+
+
+def run_seed(
+    seed: int,
+    nodes: int = 5,
+    *,
+    partitions: int = 0,
+    tracing: bool = False,
+    keep: frozenset[int] | None = None,
+    checks_in: bool = True,
+) -> SeedResult:
+    """Simulate an upgrade under the faults that a random seed selects, and return the result.
+
+    Args:
+        seed: Determines everything that happens.
+        nodes: The number of machines at the start.
+        partitions: The number of servers for the shared data, or 0 to let the seed choose.
+        tracing: Whether to keep the detailed trace and the summary for people.
+        keep: The numbers of the planned events to keep. The default is all.
+        checks_in: Whether nodes check in with the store. Check-ins change the order of all later
+            events, so a seed that was kept as a test without them needs False.
+    """
+    plan = [
+        event
+        for event in draw_plan(seed, nodes, checks_in=checks_in)
+        if keep is None or event.number in keep
+    ]
+    started = sum(event.kind == START for event in plan)
+    config = draw_config(seed, nodes, checks_in=checks_in)
+    expected = min(config.bootstrap_expect, started)
+    config = replace(config, bootstrap_expect=expected, partitions=partitions or config.partitions)
+    checker = Checker()
+    way_back = WayBack(checker)
+    world = World(config, child(seed, "world"), way_back.observe, tracing=tracing)
+    director = Director(world, plan)
+    rng = child(seed, "release")
+    release = ScenarioRun(draw_scenario(rng), rng, checker.coverage, tracing=tracing)
+    deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
+    outcome = SeedResult(seed)
+    try:
+        director.play()
+        outcome.problem = _converge(world)
+        way_back.check(config, child(seed, "way back"))
+        if not outcome.problem:
+            release.play()
+        if not outcome.problem and seed % _DEPLOYS_EVERY == 0:
+            deploys.play()
+    except ViolationError as violation:
+        outcome.problem = str(violation)
+    except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
+        outcome.problem = f"{type(error).__name__}: {error}"
+    outcome.events = world.agenda.count
+    outcome.simulated_s = world.agenda.now_s
+    outcome.raises = checker.raises
+    outcome.fired, outcome.sprung = director.fired, world.sprung
+    outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
+    outcome.trace = world.trace + release.world.trace + deploys.world.trace
+    outcome.story = world.story + release.world.story + deploys.world.story
+    states = [store.state for store in (world.store, *world.partitions)]
+    state = repr((*states, world.agenda.now_s, world.rng.random()))
+    everything = "\n".join([*world.trace, state])
+    outcome.digest = blake2b(everything.encode(), digest_size=8).hexdigest()
+    return outcome
+
+
+def shrink_seed(seed: int, nodes: int) -> SeedResult:
+    """Shrink a failing simulation by dropping planned events while the same invariant breaks.
+
+    Return the result of the smallest run, which includes a readable account of what happened.
+    """
+    failed = run_seed(seed, nodes)
+
+    def fails(numbers: list[int]) -> bool:
+        problem = run_seed(seed, nodes, keep=frozenset(numbers)).problem
+        return problem.partition(":")[0] == failed.problem.partition(":")[0]
+
+    keep = shortest_failure(sorted(happening.number for happening in failed.happened), fails)
+    return run_seed(seed, nodes, tracing=True, keep=frozenset(keep))
+
+
+def _converge(world: World) -> str:
+    """End the faults and upgrade all nodes; return "" on success, or else why that is stuck.
+
+    The time limit starts over whenever a fault that was set up earlier still strikes a node. The
+    limit is extended once if a program has crashed, because that program counts as healthy again
+    only after running twice as long as it did before the crash.
+    """
+    _end_faults(world)
+    heal_s = HEAL_S + (_ANONYMOUS_S if world.config.anonymous else 0.0)
+    deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
+    extension_s = 2 * STEADY_S
+    next_help_s = world.agenda.now_s + _ALONE_S
+    while world.agenda.now_s < deadline_s:
+        until_s = min(next_help_s, deadline_s)
+        while world.agenda.run_next(until_s):
+            pass
+        if _has_converged(world):
+            return ""
+        help_out(world)
+        next_help_s += _HELP_EVERY_S
+        if world.sprung.total() > sprung:
+            deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
+        if world.agenda.now_s >= deadline_s and _has_crashed_program(world):
+            deadline_s, extension_s = deadline_s + extension_s, 0.0
+    for machine in world.machines.values():
+        membership = machine.node.membership if machine.node else None
+        where = f"{membership.state} ({membership.reason})" if membership else "down"
+        world.narrate(f"at the end: {machine.name}, release {machine.version}, is {where}")
+    blockers = current_blockers(world)
+    awaited = ", ".join(sorted({str(blocker.code) for blocker in blockers})) or "nothing named"
+    reasons = "; ".join(blocker.evidence for blocker in blockers)
+    return f"L1, waiting for {awaited}: not converged after {heal_s:.0f} s. {reasons}".rstrip()
+
+
+def _has_crashed_program(world: World) -> bool:
+    nodes = [machine.node for machine in world.machines.values() if machine.node is not None]
+    return any(node.prober.exits for node in nodes)
+
+
+def _end_faults(world: World) -> None:
+    """Stop injecting faults, and repair lasting ones such as full disks and cut connections.
+
+    Faults that are set to strike a node just before or after a certain action stay in place. Many
+    simulations raise the acting version only from now on, and would otherwise never test those
+    moments.
+    """
+    world.narrate("the faults stop")
+    world.faults_ended = True
+    world.network.calm()
+    for orchestrator in world.orchestrators.values():
+        orchestrator.alive = False
+    world.bad_release = None
+    # Only conversions, not new writes, may now change the other documents.
+    world.application.keys = 1
+    for store in (world.store, *world.partitions):
+        store.replica_up, store.full = True, False
+        if not store.up:
+            store.restart()
+    for server in world.locks:
+        server.up = True
+    for key in [key for key in world.machines if "*" in key]:
+        gone = world.machines.pop(key)
+        world.kill(gone)
+        original = world.machines[gone.name]
+        original.disk_lost = True  # the latest state of this node may be gone
+        original.removed_copies |= {gone.disk.token}
+    for machine in world.machines.values():
+        machine.callback_fails = machine.hook_fails = machine.step_fails = 0
+        machine.callback_hangs_s = 0.0
+        machine.install_ends = None
+        machine.disk_full = machine.codec_fails = machine.unhealthy = False
+        link = machine.link
+        if link.times_out:
+            link.cut_until_s = world.agenda.now_s
+        link.requests_cut = link.answers_cut = link.locks_cut = False
+        link.bus_cut = link.bus_reorders = link.mute = link.deaf = False
+        link.delay_s, link.abandoned = 0.0, None
+        world.network.resubscribe(machine)
+
+
+def _has_converged(world: World) -> bool:
+    record = world.store.verified_record
+    if record is None or record.acting is None:
+        return False
+    newest = max(machine.version for machine in world.machines.values())
+    version = world.versions[newest]
+    operating = world.operating()
+    if world.config.gossip_s and not _is_gossip_consistent(world):
+        return False
+    return (
+        record.acting == record.data == version
+        and record.upgrade is None
+        and record.rollout is None
+        and record.level == min(machine.level for machine in world.machines.values())
+        and not world.store.state.slots
+        and not any(map(is_drained, world.store.state.members.values()))
+        and len(operating) == len(world.machines)
+        and all(node.version == version for node in operating)
+    )
+
+
+def _is_gossip_consistent(world: World) -> bool:
+    """True if all running nodes agree, by gossip, on which nodes exist and on their states.
+
+    Every simulated machine must be among the nodes that they list.
+    """
+    rosters = [
+        machine.node.gossip.roster
+        for machine in world.machines.values()
+        if machine.node and machine.node.gossip
+    ]
+    everyone = tuple(sorted(world.machines))
+    return all(
+        roster.present == everyone and roster.digest == rosters[0].digest for roster in rosters
+    )

@@ -1,0 +1,131 @@
+"""Checks that the previous release can return while nothing has used the new version (S46).
+
+Theory of operation: a simulation keeps a copy of its store after each step of a raise. Afterwards,
+a copy becomes the store of a new world, which is as if all nodes had been killed at that moment.
+One node of the previous release starts there. If it is refused, an operator runs the one command
+that its error names. Then the node must serve.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from random import Random
+
+from peerupgrade.adapters.memory_store import StoreState
+from peerupgrade.core.messages.inputs import Stop
+from peerupgrade.core.messages.replies import Done
+from peerupgrade.core.messages.requests import Commit
+from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.record import has_formed
+from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.downgrade import RequestDowngrade
+from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.machines.kernel import Kernel, WorldConfig
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.observed import Observed, StoreServed
+from peerupgrade.lab.sim.redis_servers import SimStore
+from peerupgrade.lab.sim.world import World
+
+_TRIED = 3  # moments of each simulation
+_PATIENCE_S = 30.0
+
+
+@dataclass(slots=True)
+class WayBack:
+    """Watches a simulation beside its `checker`, and keeps the moments to return from."""
+
+    checker: Checker
+    moments: list[tuple[float, SimStore]] = field(default_factory=list)
+
+    def observe(self, world: Kernel, what: Observed) -> None:
+        """Pass an event on to the checker, and keep a copy of the store if a raise is under way."""
+        self.checker.observe(world, what)
+        match what:
+            case StoreServed(store, Commit(), Done()) if store is world.store:
+                if _is_unused(store.state):
+                    self.moments.append((world.agenda.now_s, store.clone()))
+            case _:
+                pass
+
+    def check(self, config: WorldConfig, rng: Random, tried: int = _TRIED) -> None:
+        """Return to the previous release from some of the moments.
+
+        Raises:
+            ViolationError: That release does not serve again.
+        """
+        for at_s, store in rng.sample(self.moments, min(tried, len(self.moments))):
+            self.checker.coverage.note("S46")
+            world = World(replace(config, gossip_s=0.0, writes=False), rng, lambda *_: None)
+            world.store, world.agenda.now_s = store, at_s
+            store.replica_up, store.refuses_writes_from_s = True, float("inf")
+            problem = _return(world)
+            if problem:
+                raise ViolationError(f"S46: if all nodes die at {at_s:.2f} s, {problem}")
+
+
+def _is_unused(state: StoreState) -> bool:
+    """True if a raise has begun, and the store shows that nothing depends on its version."""
+    record = state.record
+    if not has_formed(record) or record.floor == record.data:
+        return False
+    if record.rollout or record.downgrade or record.downgraded_from or record.repartition:
+        return False  # these have ways back of their own
+    if not record.data_layout.is_own_store:
+        return False  # the copy lacks the partitions
+    if record.acting == record.data:
+        return record.probation is None and record.withdrawn_revision < record.floor_revision
+    # Only an operator can know that a member without a lease is dead, and has used nothing.
+    if record.may_have_lost_hooks or not all(member.lease_ms for member in state.members.values()):
+        return False
+    used = [parse_version(name) for held in state.collections.values() for name in held.counts]
+    used += [hook.version for hook in state.steps.values() if hook.phase == HookPhase.MIGRATION]
+    return all(version <= record.data for version in used)
+
+
+def _return(world: World) -> str:
+    """Start the previous release and follow its refusal; return "" if it serves, or why not."""
+    record = world.store.state.record
+    assert has_formed(record)
+    previous = record.data
+    machine = _start(world, "previous", previous)
+    assert machine.node is not None
+    if machine.node.membership.rule == Rule.INSTALLED_BELOW_ACTING:
+        world.kill(machine)
+        _run(world, lambda: False)  # the leases end before an operator reads the error
+        if not world.command(RequestDowngrade(previous, "operator")):
+            return f"the downgrade to {previous} is refused"
+        # The command brings its own master, and stays until the downgrade is confirmed.
+        caretaker = _start(world, "command", record.acting, observes=True)
+        state = world.store.state
+        _run(
+            world,
+            lambda: not (state.record and (state.record.downgrade or state.record.downgraded_from)),
+        )
+        world.feed(caretaker, Stop(leave=True))
+        machine = _start(world, "again", previous)
+    assert machine.node is not None
+    membership = machine.node.membership
+    return "" if membership.operating == previous else f"{previous} stays out: {membership.reason}"
+
+
+def _start(world: World, name: str, version: Version, *, observes: bool = False) -> Machine:
+    """Start a node on a new machine, and wait until it operates or is refused."""
+    machine, record = world.add(name, world.versions.index(version)), world.store.state.record
+    assert record is not None
+    machine.observes, machine.level = observes, record.level
+    machine.has_program = not observes  # the node of a command converts no documents
+    world.start(machine)
+    assert machine.node is not None
+    membership = machine.node.membership
+    _run(world, lambda: bool(membership.operating or membership.refusal))
+    return machine
+
+
+def _run(world: World, until: Callable[[], bool]) -> None:
+    end_s = world.agenda.now_s + _PATIENCE_S
+    while not until() and world.agenda.run_next(end_s):
+        pass

@@ -1,0 +1,328 @@
+"""The simulated world: real nodes and real store rules on machines, networks and servers that fail.
+
+The world makes none of the protocol's decisions. It carries out the actions that the nodes ask for,
+such as requests and writes to disk, and feeds the results back to them in virtual time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from random import Random
+
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.core.data.partition_requests import Question, execute_dialogue
+from peerupgrade.core.gossip.machine import GossipConfig
+from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.messages import effects, inputs
+from peerupgrade.core.messages.replies import Done, Failed, Reply
+from peerupgrade.core.messages.requests import MoveDocuments, Request
+from peerupgrade.core.model.checks import Sample
+from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.receipts import Receipt
+from peerupgrade.core.node import MastershipConfig, NodeCore
+from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
+from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.lab.sim.machines.application import COLLECTION, SimApplication, formats
+from peerupgrade.lab.sim.machines.hook_runner import HookRunner, registered
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.machines.machine import GuardedOperations, Machine
+from peerupgrade.lab.sim.machines.network import Network
+from peerupgrade.lab.sim.machines.observed import EffectEmitted, Started, StoreServed
+from peerupgrade.lab.sim.machines.program_runner import ProgramRunner
+from peerupgrade.lab.sim.machines.step_runner import StepRunner
+from peerupgrade.lab.sim.orchestrator import Orchestrator
+from peerupgrade.lab.sim.redis_servers import SimStore
+from peerupgrade.lab.sim.story import of_effect, outcome
+
+_PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
+_INSTALLS = 0.85  # share of nodes that install in a rollout
+_WORKERS = 3  # every third start of a container is a worker; a draw would change kept seeds
+_OBSERVES = 0.3  # share of observers on a platform
+_PROBE_S = (0.001, 0.1)
+
+
+@dataclass(slots=True)
+class World(Kernel):
+    """A complete simulated cluster: machines, network, store servers and programs."""
+
+    network: Network = field(init=False)
+    application: SimApplication = field(init=False)
+    hooks: HookRunner = field(init=False)
+    steps: StepRunner = field(init=False)
+    programs: ProgramRunner = field(init=False)
+    orchestrators: dict[str, Orchestrator] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        Kernel.__post_init__(self)
+        self.network = Network(self, self.rng)
+        self.application = SimApplication(self, self.network, Random(self.rng.getrandbits(64)))
+        self.hooks = HookRunner(self, self.network, Random(self.rng.getrandbits(64)))
+        self.steps = StepRunner(self, Random(self.rng.getrandbits(64)))
+        drawn = self.rng.getstate()
+        self.programs = ProgramRunner(self, Random(self.rng.getrandbits(64)))
+        self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
+
+    def add(self, name: str, version: int) -> Machine:
+        """Add a machine with random traits to the simulated cluster, without starting its node.
+
+        `version` is the index of its installed release in the simulation's list of releases.
+        """
+        has_program = len(self.machines) < _PROGRAMS_MIN or self.rng.random() < _PROGRAMS
+        drift = self.rng.uniform(0.999, 1.001)
+        installs = self.rng.random() < _INSTALLS
+        machine = Machine(name, version, has_program, name, drift=drift, installs=installs)
+        if self.config.bake_s:
+            machine.has_program = True
+            machine.observes = len(self.machines) >= _PROGRAMS_MIN and self.rng.random() < _OBSERVES
+        self.machines[name] = machine
+        return machine
+
+    def start(self, machine: Machine) -> None:
+        """Start the node on a simulated machine, with the installed release."""
+        if self.config.bake_s and machine.life:
+            self._replace_container(machine)
+        machine.life += 1
+        machine.backlog.clear()
+        machine.placing, machine.receipts, machine.witnessed = None, {}, ()
+        if machine.disk.record is None:
+            machine.switched_to = None
+        machine.paused_until_s = 0.0
+        machine.watching = False
+        installed, gossip_s = self.versions[machine.version], self.config.gossip_s
+        has_hooks = machine.has_program and not machine.observes
+        config = NodeConfig(
+            id=machine.name,
+            installed=installed,
+            lowest=self.lowest_supported(machine.version),
+            lowest_level=machine.levels[0],
+            highest_level=machine.levels[1],
+            lease_s=self.config.lease_s,
+            has_own_program=machine.has_program,
+            bootstrap_expect=self.config.bootstrap_expect,
+            partitions=self.config.partitions,
+            gossip=machine.place if gossip_s else "",
+            collections=(
+                {COLLECTION: formats(self, machine.version)} if machine.has_program else {}
+            ),
+            steps=registered(self.config, installed) if has_hooks else {},
+            ephemeral=bool(self.config.bake_s),
+            bake_ms=round(self.config.bake_s * 1000),
+            observes=machine.observes,
+            is_worker=bool(self.config.bake_s) and machine.life % _WORKERS == 0,
+            installs=machine.installs,
+            restarts=machine.installs,
+            takes_over=self.config.takes_over and not machine.has_program,
+            has_lasting_switches=self.config.lasting_switches and not machine.has_program,
+            prepares=machine.name in self.config.prepares,
+        )
+        if not self.config.checks_in or machine.place in self.config.older:
+            config = replace(config, check_in_s=0.0)
+        machine.node = NodeCore(
+            self.configured(config),
+            MastershipConfig(1 + len(self.locks), self.config.ttl_s),
+            machine.disk,
+            Random(self.rng.getrandbits(64)),
+            probing=self.config.probing,
+            supervision=None if machine.has_program else self.config.supervision,
+            checks=self.config.checks,
+            gossiping=GossipConfig(machine.place, interval_s=gossip_s) if gossip_s else None,
+        )
+        if self.tracing:
+            self.narrate(f"{machine.name} starts with {config.installed}")
+        self.expect_report(machine)
+        self.observe(self, Started(machine))
+        machine.operations = GuardedOperations()
+        if machine.has_program:
+            self.application.begin(machine)
+        self.feed(machine, inputs.Start())
+        self.network.subscribe(machine, members=False)
+
+    def configured(self, config: NodeConfig) -> NodeConfig:
+        """Return the configuration of a starting node. A scenario may adjust it."""
+        return config
+
+    def _replace_container(self, machine: Machine) -> None:
+        """Give a machine a new name and an empty disk, as when its container is replaced."""
+        machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.life}"
+        machine.disk = effects.PersistedState()
+        # A new dictionary, because the caller may be iterating over the machines.
+        self.machines = {other.name: other for other in self.machines.values()}
+
+    def perform(self, machine: Machine, effect: effects.Effect) -> None:
+        """Carry out an action that a node's core has asked for, such as a write to disk."""
+        match effect:
+            case effects.CallStore():
+                self.network.call_store(machine, effect)
+            case effects.CallLock():
+                self.network.call_lock(machine, effect)
+            case effects.SetTimer():
+                self._set_timer(machine, effect)
+            case effects.Stopped():
+                self.if_alive_after(machine, 0.0, partial(self.kill, machine))
+            case effects.WatchMembers(on):
+                self._watch_members(machine, on=on)
+            case effects.Persist():
+                self._persist(machine, effect)
+            case (
+                effects.Switch()
+                | effects.Drain()
+                | effects.RunHooks()
+                | effects.StopHooks()
+                | effects.ConvertDocuments()
+            ):
+                self._in_application(machine, effect)
+            case (
+                effects.RunTurnStep()
+                | effects.StopTurnStep()
+                | effects.RunProbes()
+                | effects.MeasureChecks()
+            ):
+                self._on_machine(machine, effect)
+            case effects.SendPacket():
+                self.network.send_packet(machine, effect)
+            case effects.SendToMaster(message):
+                self.network.send_to_master(machine, message)
+            case effects.Operate() | effects.Emit():
+                self._report(machine, effect)
+
+    def _report(self, machine: Machine, effect: effects.Operate | effects.Emit) -> None:
+        if self.tracing:
+            self.narrate(of_effect(machine.name, effect))
+        self.observe(self, EffectEmitted(machine, effect))
+        if isinstance(effect, effects.Operate):
+            self.programs.update(machine, runs=effect.version is not None)
+        elif effect.event is EventName.UNCONFIRMED:
+            self.programs.update(machine, runs=True)
+
+    def _in_application(
+        self,
+        machine: Machine,
+        effect: effects.Switch
+        | effects.Drain
+        | effects.RunHooks
+        | effects.StopHooks
+        | effects.ConvertDocuments,
+    ) -> None:
+        match effect:
+            case effects.Switch():
+                self._switch(machine, effect)
+            case effects.Drain():
+                self.application.drain(machine, effect)
+            case effects.RunHooks():
+                self.hooks.begin(machine, effect)
+            case effects.StopHooks():
+                pass  # the worst that an application can do is to continue
+            case effects.ConvertDocuments():
+                self.application.convert(machine, effect)
+
+    def _on_machine(
+        self,
+        machine: Machine,
+        effect: effects.RunTurnStep
+        | effects.StopTurnStep
+        | effects.RunProbes
+        | effects.MeasureChecks,
+    ) -> None:
+        match effect:
+            case effects.RunTurnStep():
+                self.steps.begin(machine, effect)
+            case effects.StopTurnStep():
+                self.steps.stop(machine)
+            case effects.RunProbes(call):
+                probed = inputs.Probed(call, self.why_unhealthy(machine))
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
+            case effects.MeasureChecks():
+                sample = Sample(float(self.versions[machine.version] == self.bad_release))
+                samples = {check.name: sample for check in self.config.checks}
+                measured = inputs.ChecksMeasured(effect.call, samples)
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), measured)
+
+    def _watch_members(self, machine: Machine, *, on: bool) -> None:
+        machine.watching = on
+        if on:
+            self.network.subscribe(machine, members=True)
+
+    def _set_timer(self, machine: Machine, effect: effects.SetTimer) -> None:
+        machine.timers[effect.timer] = effect.token
+
+        def fire() -> None:
+            if machine.timers.get(effect.timer) == effect.token:
+                self.feed(machine, inputs.TimerFired(effect.timer, effect.token))
+
+        wait_s = max(0.0, (effect.at_s - self.clock_s(machine)) / machine.drift)
+        self.if_alive_after(machine, wait_s, fire)
+
+    def _persist(self, machine: Machine, effect: effects.Persist) -> None:
+        def saved() -> None:
+            # A crash between this write and its answer leaves the new state on disk.
+            if machine.disk_full:
+                self.feed_result(machine, effect, inputs.PersistFailed("no space left"))
+                return
+            machine.disk = effect.state
+            self.feed_result_later(
+                machine, self.rng.uniform(0.0001, 0.002), effect, inputs.Persisted(effect.state)
+            )
+
+        took_s = self.rng.uniform(0.0001, 0.004)
+        machine.saved_until_s = max(self.agenda.now_s, machine.saved_until_s) + took_s
+        self.act_later(machine, machine.saved_until_s - self.agenda.now_s, saved)
+
+    def _switch(self, machine: Machine, effect: effects.Switch) -> None:
+        result: inputs.Input = inputs.Switched(effect.attempt)
+        switched_to = str(effect.version)
+        is_older = effect.previous is not None and effect.version < effect.previous
+        if machine.callback_fails > 0 or (machine.refuses_older and is_older):
+            machine.callback_fails = max(0, machine.callback_fails - 1)
+            result, switched_to = inputs.SwitchFailed(effect.attempt, "the callback failed"), ""
+        if effect.previous is not None or (machine.switched_to is None and switched_to):
+            machine.switched_to = switched_to
+        took_s = self.rng.uniform(0.0, 0.02) + machine.callback_hangs_s
+        self.feed_result_later(machine, took_s, effect, result)
+
+    def execute(
+        self,
+        request: Request,
+        sender: str,
+        store: SimStore | None = None,
+        shown: Sequence[Receipt] = (),
+    ) -> Reply:
+        """Execute a request on a simulated store, send its broadcasts, and return the reply.
+
+        `sender` is the name under which the request appears in the trace. If `store` is None, the
+        request goes to the main store, or to the servers that hold the shared data which it is
+        about.
+        """
+        if store is None:
+            return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
+        assert not isinstance(request, MoveDocuments)  # its parts are requests of their own
+        before = store.state.record
+        reply, messages = store.execute(request, self.agenda.now_s, shown)
+        if self.tracing:
+            self.log(f"store: {sender}: {request} => {reply}")
+            line = outcome(request, reply)
+            self.narrate(f"{sender} {line}" if line else "")
+        self.observe(self, StoreServed(store, request, reply, before))
+        self.network.publish(messages, store, store.receipt_for(request))
+        return reply
+
+    def _answer(self, sender: str, question: Question) -> Reply:
+        server = self.server_of(question.place)
+        if not server.up:
+            return Failed("timed out")
+        return self.execute(question.request, sender, server)
+
+    def command(self, command: OperatorCommand) -> bool:
+        """Run an operator's command, such as starting a rollout; return False if it is refused."""
+        store = self.store
+        if not store.up or store.state.record is None:
+            return False
+        seen = snapshot(store.state, store.now_ms(self.agenda.now_s), store.identity)
+        try:
+            request = apply_command(seen, command)
+        except (RefusedError, UnknownMemberError):
+            return False
+        return isinstance(self.execute(request, "operator"), Done)

@@ -1,0 +1,510 @@
+"""Collections of shared data whose format can change from one release to the next.
+
+notes = node.collection("notes")
+notes.format("1.0")
+notes.format("2.0", upgrade=lambda text: {"text": text}, downgrade=lambda note: note["text"])
+
+async with node:
+    await notes.put("monday", {"text": "buy milk"})
+    record = await notes.get("monday")
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+from peerupgrade.core.data.partition_requests import is_elsewhere
+from peerupgrade.core.messages.replies import (
+    Failed,
+    Fetched,
+    Mismatch,
+    Reply,
+    Scanned,
+    Scattered,
+    Stale,
+    Written,
+)
+from peerupgrade.core.messages.requests import (
+    DataRequest,
+    Delete,
+    Fetch,
+    Origin,
+    Put,
+    Scan,
+    StoredDocument,
+    Write,
+)
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import (
+    ConflictError,
+    DataError,
+    OutageError,
+    ServerRefusesError,
+    StaleVersionError,
+    UnavailableError,
+)
+from peerupgrade.runtime.collections.formats import Codec, Formats
+from peerupgrade.runtime.collections.latency import LatencyMeter
+
+CurrentWriter: TypeAlias = Callable[[], tuple[Origin, Version] | None]
+
+log = logging.getLogger("peerupgrade")
+
+_RETRY = "read the record again and retry the write once the node operates"
+_STALE_CAUSES = {"acting": "the acting version has changed", "member": "it is no longer a member"}
+_SERVER_BEHIND = "the server of this data has not caught up with the cluster"
+_ATTEMPTS = 5  # attempts at a write that the store refuses as outdated
+_CHANGES_MAX = 50_000
+_MIB = 2**20
+_BYTES_MAX = 64 * _MIB
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """One entry of a collection of shared data.
+
+    Attributes:
+        key: The key under which it is stored.
+        value: The value, in the newest format that this program knows.
+        format: The format in which it is stored, named after the version that introduced it.
+        stamp: A number that changes with every write. Pass it as `expect` to detect a conflict.
+    """
+
+    key: str
+    value: Any
+    format: str
+    stamp: int
+
+
+async def _never(_refused: Origin | None, _reason: str) -> bool:
+    return False
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """The functions through which a collection of shared data uses its node and the store.
+
+    Attributes:
+        call: Sends a request to the store. It fails before the node was started.
+        current_writer: Returns the identity that the node's writes must carry, and the version that
+            the node behaves as; None if it may not write. The store uses that identity to refuse an
+            outdated writer. It fails before the node was started.
+        latency: Records the latency of the requests.
+        parse: Parses a version by the cluster's rules for versions, such as PEP 440.
+        keeps_types: Tells whether all members can read values that are stored with their types,
+            such as dates.
+        catch_up: Is called after a write was refused. It waits briefly until the node can write
+            again, and returns whether another attempt makes sense. Its arguments are the node's
+            identity in the refused write (None if nothing was sent), and the store's reason.
+        obstacle: Returns why the node may not write now, or "" if that is unknown.
+        registered: Is called with the name of a collection and its new format.
+        is_outage: Tells whether only the store keeps the node from writing.
+    """
+
+    call: Callable[[DataRequest], Awaitable[Reply]]
+    current_writer: CurrentWriter
+    latency: LatencyMeter
+    parse: Callable[[str], Version] = parse_version
+    keeps_types: Callable[[], bool] = lambda: True
+    catch_up: Callable[[Origin | None, str], Awaitable[bool]] = _never
+    obstacle: Callable[[], str] = lambda: ""
+    registered: Callable[[str, Version], None] = lambda _collection, _format: None
+    is_outage: Callable[[], bool] = lambda: False
+
+
+class Collection:
+    """A key-value collection of records that all nodes share. `Node.collection` returns one.
+
+    Writes use the format of the version that the node behaves as; reads accept every registered
+    format. Keys are text. All methods raise `UnavailableError` if the store does not answer; a
+    write may have been done nevertheless. Other threads can call them, too, each in an event loop
+    of its own.
+    """
+
+    def __init__(self, name: str, access: Access) -> None:
+        self.name = name
+        self.formats = Formats(name, access.parse, access.keeps_types)
+        self._warned: set[str] = set()
+        self._access = access
+
+    def format(
+        self,
+        version: str,
+        *,
+        encode: Codec | None = None,
+        decode: Codec | None = None,
+        upgrade: Codec | None = None,
+        downgrade: Codec | None = None,
+    ) -> None:
+        """Register the data format that release `version` introduced.
+
+        Register all formats together, beginning with the oldest.
+
+        Args:
+            version: The release that introduced the format.
+            encode: Converts a value to one that msgpack can represent. By default, values are
+                stored as they are.
+            decode: Reverses `encode`.
+            upgrade: Converts a value from the previous format. Every format but the first needs it.
+            downgrade: Converts a value to the previous format. Without it, the program must write
+                values in the previous format until this one is active.
+
+        Raises:
+            ConfigError: The format is not newer than the previous one, or has no upgrade.
+        """
+        self.formats.register(version, encode, decode, upgrade, downgrade)
+        self._access.registered(self.name, self.formats.versions[-1])
+
+    @property
+    def active_format(self) -> str:
+        """The format that a write would use now, named after the version that introduced it.
+
+        Raises:
+            StaleVersionError: The node may not serve now.
+        """
+        _, operating = self._writer()
+        return self.formats.written_at(operating)
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    async def get(self, key: str) -> Record | None:
+        """Return the record that is stored under a key, or None if there is none.
+
+        Raises:
+            DataError: The record's format is not registered.
+        """
+        _check_keys(key)
+        reply = await self._ask(Fetch(self.name, (key,)))
+        assert isinstance(reply, Fetched)
+        return self._record(key, reply.documents[0]) if reply.documents[0] is not None else None
+
+    async def get_many(self, keys: Iterable[str]) -> dict[str, Record]:
+        """Return the records that exist for these keys, by key.
+
+        The keys are read in one request, or in one for each part if the data is split across
+        servers.
+
+        Raises:
+            DataError: The format of a record is not registered.
+        """
+        wanted = tuple(keys) if not isinstance(keys, str) else (keys,)
+        _check_keys(*wanted)
+        reply = await self._ask(Fetch(self.name, wanted))
+        assert isinstance(reply, Fetched)
+        pairs = zip(wanted, reply.documents, strict=True)
+        return {key: self._record(key, document) for key, document in pairs if document is not None}
+
+    async def scan(self, count: int = 100) -> AsyncIterator[Record]:
+        """Iterate over all records, each once, in no particular order.
+
+        Records that are written or deleted during the scan may be missing. While the data is being
+        split into another number of partitions, a record may be returned twice.
+
+        Args:
+            count: The approximate number of records per request.
+
+        Raises:
+            DataError: The format of a record is not registered, or `count` is below 1.
+        """
+        if count < 1:
+            raise DataError(f"count is {count}", hint="give the number of records per request")
+        cursor, seen = "", set[str]()
+        while cursor != "0":
+            reply = await self._ask(Scan(self.name, cursor or "0", count))
+            assert isinstance(reply, Scanned)
+            for key, stored in reply.documents:
+                if key not in seen:
+                    seen.add(key)
+                    yield self._record(key, stored)
+            if is_elsewhere(cursor, reply.cursor):
+                seen.clear()  # partitions share no keys, so the earlier ones cannot repeat
+            cursor = reply.cursor
+
+    # --- writing ----------------------------------------------------------------------------------
+
+    async def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        ttl_s: float = 0.0,
+        expect: int | None = None,
+        format: str | None = None,  # noqa: A002 - the best name
+    ) -> int:
+        """Write a record in one round trip to the store.
+
+        Args:
+            key: The key under which the record is stored.
+            value: The new value.
+            ttl_s: The lifetime of the record in seconds, or 0 for no limit.
+            expect: Write only if the record still has this stamp, the number that a read or the
+                last write returned. With 0, write only if it does not exist.
+            format: The format of `value`. The default is the newest one.
+
+        Returns:
+            The record's new stamp, a number that changes with every write.
+
+        Raises:
+            StaleVersionError: The node may not serve, or has not followed a new acting version
+                within seconds; nothing was written.
+            ConflictError: The record has another stamp; nothing was written.
+            DataError: The value cannot be converted to the format of the version that the node
+                behaves as.
+        """
+        batch = self.batch()
+        batch.put(key, value, ttl_s=ttl_s, expect=expect, format=format)
+        (stamp,) = await batch.commit()
+        return stamp
+
+    async def delete(self, key: str, *, expect: int | None = None) -> None:
+        """Delete a record if it exists.
+
+        With `expect`, delete it only if it still has this stamp, a number that changes with every
+        write.
+
+        Raises:
+            StaleVersionError: The node may not serve, or has not followed a new acting version.
+            ConflictError: The record has another stamp.
+        """
+        batch = self.batch()
+        batch.delete(key, expect=expect)
+        await batch.commit()
+
+    def batch(self) -> WriteBatch:
+        """Return an empty batch, whose writes and deletions are made together or not at all.
+
+        Add changes with its methods `put` and `delete`, and send them with `commit`.
+        """
+        return WriteBatch(self)
+
+    async def write(self, changes: Sequence[_Change]) -> tuple[int, ...]:
+        """Apply the changes of a batch atomically, and return each document's new stamp.
+
+        A stamp is a number that changes with every write of the document.
+        """
+        if len(changes) > _CHANGES_MAX:
+            raise DataError(
+                f"a batch for {self.name!r} has {len(changes):,} changes, but at most"
+                f" {_CHANGES_MAX:,} are made together: the store serves nobody meanwhile",
+                hint="commit several smaller batches",
+            )
+        origin, operating, reply = await self._attempt(changes)
+        for _ in range(1, _ATTEMPTS):  # nothing was written, so encoding it again is safe
+            if not isinstance(reply, Stale) or not await self._access.catch_up(
+                origin, reply.reason
+            ):
+                break
+            origin, operating, reply = await self._attempt(changes)
+        match reply:
+            case Written(stamps):
+                return stamps
+            case Mismatch(index, stamp):
+                actual = f"has stamp {stamp}" if stamp else "does not exist"
+                raise ConflictError(
+                    f"record {changes[index].key!r} of {self.name!r} {actual},"
+                    f" not {changes[index].expect}",
+                    hint="read it again and retry the write",
+                )
+            case Scattered(keys):
+                *others, last = map(repr, keys)
+                raise DataError(
+                    f"a batch writes {', '.join(others)} and {last}, which are in different"
+                    " partitions",
+                    hint="give keys that belong together a common text in braces, such as"
+                    " '{ann}:1' and '{ann}:2', or write them one by one",
+                )
+            case Stale(reason):
+                cause = _STALE_CAUSES.get(reason, _SERVER_BEHIND)
+                is_outage = reason != "acting" and self._access.is_outage()
+                raise (OutageError if is_outage else StaleVersionError)(
+                    f"node {origin.id!r} can no longer write at {operating}: {cause}",
+                    hint=_RETRY,
+                )
+            case _:
+                raise DataError(f"unexpected reply of the store: {reply!r}", hint="report this bug")
+
+    async def _attempt(self, changes: Sequence[_Change]) -> tuple[Origin, Version, Reply]:
+        """Encode the changes in the format that is active now, and send them to the store once.
+
+        Return the node's identity as sent with the write, the version that it behaved as, and the
+        store's reply.
+        """
+        if self._access.current_writer() is None:
+            await self._access.catch_up(None, "")
+        origin, operating = self._writer()
+        target = self.formats.written_at(operating)
+        wire = tuple(change.encode(self.formats, target) for change in changes)
+        self._check_size(wire)
+        for change, put in zip(changes, wire, strict=True):
+            if isinstance(put, Put):
+                self._warn_of_loss(change, put)
+        return origin, operating, await self._ask(Write(origin, self.name, wire))
+
+    def _check_size(self, wire: Sequence[Put | Delete]) -> None:
+        sizes = Counter[str]()
+        for change in wire:  # keys are sent, too, and a batch may write the same key many times
+            sizes[change.key] += len(change.key.encode()) + len(
+                change.payload if isinstance(change, Put) else b""
+            )
+        total = sizes.total()
+        if total > _BYTES_MAX:
+            largest = max(sizes, key=sizes.__getitem__)
+            raise DataError(
+                f"{total / _MIB:.1f} MiB are too much for one write to {self.name!r}, which has at"
+                f" most {_BYTES_MAX // _MIB} MiB; record {largest!r:.100} alone has"
+                f" {sizes[largest] / _MIB:.1f}",
+                hint="write smaller batches, and keep large files elsewhere and their address here",
+            )
+
+    def _warn_of_loss(self, change: _Change, put: Put) -> None:
+        """Log a warning if a written value will differ when it is read back.
+
+        Each kind of difference is logged only once.
+        """
+        what = self.formats.find_change(change.value, put.payload, change.format, put.format)
+        if what and what not in self._warned:
+            self._warned.add(what)
+            log.warning("record %r of %r: %s", change.key, self.name, what)
+            if not (self._access.keeps_types() or self.formats.is_plain):
+                self._warn_of_types("Once the last node has a peerupgrade with protocol level 3")
+
+    def announce_types(self) -> None:
+        """Log that values such as dates are now read back with their types, not as strings.
+
+        Nothing is logged if the program has chosen to store this collection's values without types.
+        """
+        if not self.formats.is_plain:
+            self._warn_of_types(
+                "Every node now has a peerupgrade with protocol level 3. From now on"
+            )
+
+    def _warn_of_types(self, when: str) -> None:
+        log.warning(
+            "%s, dates, decimals and tuples that are written to %r are read back with their types,"
+            " not as strings and lists. To keep plain values, for example for json.dumps, write"
+            " node.collection(%r, plain=True)",
+            *(when, self.name, self.name),
+        )
+
+    # --- requests ---------------------------------------------------------------------------------
+
+    def _writer(self) -> tuple[Origin, Version]:
+        writer = self._access.current_writer()
+        if writer is None:
+            obstacle = self._access.obstacle()
+            why = f" ({obstacle})" if obstacle else ""
+            kind = OutageError if self._access.is_outage() else StaleVersionError
+            raise kind(f"the node does not operate now{why}", hint=_RETRY)
+        return writer
+
+    def _record(self, key: str, stored: StoredDocument) -> Record:
+        return Record(key, self.formats.decode(stored), stored.format, stored.stamp)
+
+    async def _ask(self, request: DataRequest) -> Reply:
+        started_s = time.perf_counter()
+        reply = await self._access.call(request)
+        self._access.latency.record(time.perf_counter() - started_s)
+        if isinstance(reply, Failed) and reply.refused:
+            raise ServerRefusesError(reply.reason, hint=reply.hint)
+        if isinstance(reply, Failed):
+            may_be_done = "a write may have been done: read the record before you retry"
+            hint = "try again" if isinstance(request, Fetch | Scan) else may_be_done
+            raise UnavailableError(reply.reason, hint=hint)
+        return reply
+
+
+def _check_keys(*keys: str) -> None:
+    for key in keys:
+        if not isinstance(key, str):
+            how = "key.decode()" if isinstance(key, bytes) else "str(key)"
+            raise DataError(f"key {key!r:.100} is not text", hint=f"write {how}")
+        if not key.isascii() and key.encode(errors="replace").decode() != key:
+            raise DataError(
+                f"key {key!a:.100} is not valid Unicode", hint="encode its bytes as hex"
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class _Change:
+    """One write or deletion in a batch, before its value is encoded."""
+
+    key: str
+    value: Any
+    format: str | None
+    ttl_ms: int
+    expect: int | None
+    delete: bool = False
+
+    def encode(self, formats: Formats, target: str) -> Put | Delete:
+        if self.delete:
+            return Delete(self.key, self.expect)
+        payload = formats.encode(self.value, self.format, target)
+        return Put(self.key, target, payload, self.ttl_ms, self.expect)
+
+
+class WriteBatch:
+    """Changes to one collection that are made together or not at all."""
+
+    def __init__(self, collection: Collection) -> None:
+        self._collection = collection
+        self._changes: list[_Change] = []
+
+    def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        ttl_s: float = 0.0,
+        expect: int | None = None,
+        format: str | None = None,  # noqa: A002 - the best name
+    ) -> None:
+        """Add the write of a record to the batch. Nothing is sent before `commit`.
+
+        `ttl_s` is the record's lifetime in seconds, or 0 for no limit. With `expect`, the batch
+        fails unless the record still has this stamp, a number that changes with every write; 0
+        requires that the record does not exist. `format` is the format of `value`, by default the
+        newest one.
+        """
+        _check_keys(key)
+        try:
+            ttl_ms = max(1, round(ttl_s * 1000)) if ttl_s else 0
+        except (TypeError, ValueError, OverflowError) as error:
+            hint = "give a number of seconds"
+            raise DataError(f"ttl_s is {ttl_s!r:.100}", hint=hint) from error
+        self._changes.append(_Change(key, value, format, ttl_ms, expect))
+
+    def delete(self, key: str, *, expect: int | None = None) -> None:
+        """Add the deletion of a record to the batch. Nothing is sent before `commit`.
+
+        With `expect`, the batch fails unless the record still has this stamp, a number that changes
+        with every write.
+        """
+        _check_keys(key)
+        self._changes.append(_Change(key, None, None, 0, expect, delete=True))
+
+    async def commit(self) -> tuple[int, ...]:
+        """Apply all changes of the batch atomically, in one round trip.
+
+        After any of the errors below, nothing was written, and the batch keeps its changes.
+
+        Each change's `expect` condition is checked against the state before the batch.
+
+        Returns:
+            The new stamps of the records (numbers that change with every write), in the order of
+            the changes; 0 for deleted ones.
+
+        Raises:
+            StaleVersionError: The node may not serve, or has not followed a new acting version.
+            ConflictError: A record does not have the expected stamp.
+            DataError: A value cannot be converted or stored.
+        """
+        changes = tuple(self._changes)
+        stamps = await self._collection.write(changes)
+        del self._changes[: len(changes)]  # only now, so that a failed commit can be repeated
+        return stamps

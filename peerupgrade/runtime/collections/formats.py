@@ -1,0 +1,323 @@
+"""Converts the values of a collection between the data formats of different releases.
+
+Theory of operation: a program works with values in the newest format that it knows. When it reads a
+document, the value is decoded in the format of the document, then upgraded step by step. When it
+writes, the value is downgraded step by step to the format of the version that the node behaves as,
+then encoded. The payload of a document is the encoded value in msgpack: see `types`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+
+import msgspec
+
+from peerupgrade.base.boundary import boundary
+from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.core.messages.requests import Conversion, StoredDocument
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import ConfigError, DataError
+from peerupgrade.runtime.collections import types
+
+Codec: TypeAlias = Callable[[Any], Any]
+
+_ERROR_CHARS_MAX = 500
+
+
+def _unchanged(value: Any) -> Any:
+    return value
+
+
+@dataclass(frozen=True, slots=True)
+class Format:
+    """One data format of a collection, with the functions that convert values.
+
+    `upgrade` converts a value from the previous format, and `downgrade` converts it back.
+    """
+
+    version: Version
+    encode: Codec
+    decode: Codec
+    upgrade: Codec | None
+    downgrade: Codec | None
+
+
+class Formats:
+    """The registered data formats of one collection, and the conversions between them.
+
+    Each format is named after the version that introduced it.
+
+    Attributes:
+        is_plain: Whether values such as dates always lose their types and are read back as strings,
+            even if all members could read them with their types.
+    """
+
+    def __init__(
+        self,
+        collection: str,
+        parse: Callable[[str], Version] = parse_version,
+        keeps_types: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self.collection = collection
+        self.is_plain = False
+        self._parse = parse
+        self._keeps_types = keeps_types
+        self._formats: list[Format] = []
+        self._places: dict[str, int] = {}  # key of a version -> place in the list
+
+    def register(
+        self,
+        version: str,
+        encode: Codec | None,
+        decode: Codec | None,
+        upgrade: Codec | None,
+        downgrade: Codec | None,
+    ) -> None:
+        """Register the data format that release `version` introduced. Begin with the oldest.
+
+        `encode` and `decode` convert a value to and from one that msgpack can represent; None
+        leaves it unchanged. `upgrade` converts a value from the previous format, and `downgrade`
+        back to it.
+
+        Raises:
+            ConfigError: The format is not newer than the previous one, or has no upgrade.
+            VersionError: The version cannot be read.
+        """
+        parsed = self._parse(version)
+        if self._formats and parsed <= self._formats[-1].version:
+            raise ConfigError(
+                f"format {version} of {self.collection!r} is registered after"
+                f" {self._formats[-1].version}",
+                hint="register each format once, in the order of the versions",
+            )
+        if self._formats and upgrade is None:
+            raise ConfigError(
+                f"format {version} of {self.collection!r} has no upgrade",
+                hint=f"give upgrade, which converts values from format {self._formats[-1].version}",
+            )
+        self._places[parsed.key] = len(self._formats)
+        self._formats.append(
+            Format(parsed, encode or _unchanged, decode or _unchanged, upgrade, downgrade)
+        )
+
+    @property
+    def versions(self) -> tuple[Version, ...]:
+        """The versions that introduced the registered formats, oldest first."""
+        return tuple(fmt.version for fmt in self._formats)
+
+    def written_at(self, operating: Version) -> str:
+        """Return the format that a node writes while it behaves as the version `operating`.
+
+        That is the newest format that is not newer than `operating`. It is returned as the version
+        that introduced it.
+
+        Raises:
+            DataError: No registered format is old enough.
+        """
+        fitting = [fmt for fmt in self._formats if fmt.version <= operating]
+        if not fitting:
+            raise DataError(
+                f"collection {self.collection!r} has no format for version {operating}",
+                hint="register the format of that time",
+            )
+        return str(fitting[-1].version)
+
+    @boundary()
+    def encode(self, value: Any, given: str | None, wanted: str) -> bytes:
+        """Convert a value from the format `given` to `wanted`, and encode it for storage.
+
+        If `given` is None, the value has the newest format.
+
+        Raises:
+            DataError: A format in between has no downgrade, or msgpack cannot represent the value.
+        """
+        begin = len(self._formats) - 1 if given is None else self._index(given)
+        end = self._index(wanted)
+        for fmt in self._formats[begin + 1 : end + 1]:
+            assert fmt.upgrade is not None
+            value = fmt.upgrade(value)
+        for fmt in reversed(self._formats[end + 1 : begin + 1]):
+            if fmt.downgrade is None:
+                raise DataError(
+                    f"format {fmt.version} of {self.collection!r} has no downgrade, but the node"
+                    f" still writes format {wanted}",
+                    hint=f"give a value in that format, with format={wanted!r}",
+                )
+            value = fmt.downgrade(value)
+        try:
+            return self._encode(value, end)
+        except RecursionError as error:
+            raise DataError(
+                f"a value of {self.collection!r} cannot be stored: it is nested too deeply, or"
+                " contains itself",
+                hint="store its parts as records that name each other",
+            ) from error
+        except (TypeError, ValueError, OverflowError, msgspec.MsgspecError) as error:
+            raise DataError(
+                f"a value of {self.collection!r} cannot be stored ({error})",
+                hint="give `format` an `encode` function that makes numbers, strings, lists and"
+                " dicts of it",
+            ) from error
+
+    def decode(self, document: StoredDocument) -> Any:
+        """Decode a stored document, and upgrade its value to the newest format.
+
+        Raises:
+            DataError: The format is not registered, or the payload is invalid.
+        """
+        return self._decode(document, len(self._formats) - 1)
+
+    def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
+        """Convert a stored document to the newer format `target`, without writing it.
+
+        The result has the encoded value in its field `payload`. If the conversion fails, nothing is
+        raised, and the result has the reason in its field `error`.
+        """
+        try:
+            end = self._index(target)
+            value = self._decode(document, end)
+            payload = self._encode(value, end)
+        except Exception as error:  # noqa: BLE001 - whatever the codec raises parks the document
+            reason = masked(f"{type(error).__name__}: {error}")[:_ERROR_CHARS_MAX]
+            return Conversion(key, document.format, document.stamp, error=reason)
+        return Conversion(key, document.format, document.stamp, payload)
+
+    def convert_all(
+        self, documents: Sequence[tuple[str, StoredDocument]], target: str
+    ) -> tuple[Conversion, ...]:
+        """Convert documents, each given with its key, to the format `target`, without writing them.
+
+        The result for a document that cannot be converted has the reason in its field `error`.
+        """
+        return tuple(self.convert(key, document, target) for key, document in documents)
+
+    def is_reversible(self, newer: str, older: str) -> bool:
+        """Return True if values can be converted back from the format `newer` to `older`."""
+        between = self._formats[self._index(older) + 1 : self._index(newer) + 1]
+        return all(fmt.downgrade is not None for fmt in between)
+
+    def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
+        """Check that converting a document back to its older format restores the original.
+
+        `older` is the original document, and `newer` is the result of its conversion. Return "" if
+        the original is restored, and otherwise a description of the problem.
+        """
+        try:
+            value = self._decode(newer, self._index(newer.format))
+            payload = self.encode(value, newer.format, older.format)
+        except Exception as error:  # noqa: BLE001 - codecs may raise anything
+            reason = masked(f"{type(error).__name__}: {error}")
+            return f"the downgrade failed: {reason}"[:_ERROR_CHARS_MAX]
+        if types.decode(payload) == types.decode(older.payload):
+            return ""
+        return "the downgrade returns a different value than the original"
+
+    def find_unkept(self, newer: StoredDocument, older: str) -> set[str]:
+        """Return the names of the fields of a document that the format `older` cannot preserve.
+
+        `newer` is a document in a newer format. Each of its fields is given another value, and the
+        document is converted to `older` and back. The field is reported if that value is lost.
+        """
+        newest = self._index(newer.format)
+        value = self._decode(newer, newest)
+        unkept = set()
+        for name, field_value in value.items() if isinstance(value, dict) else ():
+            changed = {**value, name: _another(field_value)}
+            try:
+                payload = self.encode(changed, newer.format, older)
+                back = self._decode(StoredDocument(older, 0, payload), newest)
+                if back.get(name) != changed[name]:
+                    unkept.add(str(name))
+            except Exception:  # noqa: BLE001, S112 - codecs may refuse the changed value
+                continue
+        return unkept
+
+    @boundary()
+    def _decode(self, document: StoredDocument, end: int) -> Any:
+        begin = self._index(document.format)
+        try:
+            value = types.decode(document.payload)
+            if self.is_plain:  # the document may be older than that choice
+                value = types.plain(value)
+            value = self._formats[begin].decode(value)
+        except msgspec.MsgspecError as error:
+            raise DataError(
+                f"a record of {self.collection!r} is not valid msgpack ({error})",
+                hint="check whether another program uses the same keys",
+            ) from error
+        for fmt in self._formats[begin + 1 : end + 1]:
+            assert fmt.upgrade is not None
+            value = fmt.upgrade(value)
+        return value
+
+    @boundary()
+    def _encode(self, value: Any, place: int) -> bytes:
+        """Encode a value in the format at index `place` of the list of formats.
+
+        A format with its own `encode` or `decode` function is stored without the types of values
+        such as dates, so that these functions get the same plain values as with earlier releases of
+        peerupgrade.
+        """
+        fmt = self._formats[place]
+        is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
+        keeps_types = self._keeps_types() and not (is_own or self.is_plain)
+        return types.encode(fmt.encode(value), keeps_types=keeps_types)
+
+    def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
+        """Describe how a written value will differ when it is read back; "" if it will not.
+
+        Args:
+            value: The value as the program gave it.
+            payload: The value as it is stored.
+            given: The format of `value`; None means the newest one.
+            stored: The format of `payload`.
+        """
+        begin = len(self._formats) - 1 if given is None else self._index(given)
+        try:
+            read_back = self._decode(StoredDocument(stored, 0, payload), begin)
+            if begin < self._index(stored) or read_back == value or repr(read_back) == repr(value):
+                return ""
+            if self.is_plain and read_back == types.plain(value):
+                return ""  # the author has asked for that
+        except Exception:  # noqa: BLE001 - codecs may raise anything, and so may `==`
+            return ""
+        what = "it is read back as another value"
+        if isinstance(read_back, dict) and isinstance(value, dict):
+            names = sorted(str(key) for key in value if read_back.get(key) != value[key])
+            what = f"{', '.join(names)} changes or is lost when it is read back"
+        elif type(read_back) is not type(value):
+            what = f"{type(value).__name__} is read back as {type(read_back).__name__}"
+        return (
+            what if begin == self._index(stored) else f"{what}, because format {stored} is written"
+        )
+
+    def _index(self, name: str) -> int:
+        place = self._places.get(self._parse(name).key)
+        if place is not None:
+            return place
+        known = ", ".join(map(str, self.versions)) or "none"
+        raise DataError(
+            f"format {name} of {self.collection!r} is not registered; known formats: {known}",
+            hint="register it, or install the newer release that wrote it",
+        )
+
+
+def _another(value: Any) -> Any:
+    """Return a value that differs from the given one, and if possible has the same type.
+
+    The type is kept for booleans, numbers, strings and lists. Anything else becomes a string.
+    """
+    match value:
+        case bool():
+            return not value
+        case int() | float():
+            return value + 1
+        case str():
+            return value + "x"
+        case list():
+            return [*value, *value[:1]] or ["x"]
+        case _:
+            return "x"

@@ -1,0 +1,86 @@
+"""Tries out a conversion of shared data on a sample of the live documents, without writing.
+
+Theory of operation: a scan returns documents in no particular order, so the first ones are a
+sample. Documents in an older format are converted with the real codecs, and then converted back, as
+a newer release does when it writes for older ones. The store counts how many there are, so the scan
+ends with the last of them.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+
+from peerupgrade.adapters.ports import Store
+from peerupgrade.core.data.rehearsal import FAILURES_MAX, Failure, Rehearsal
+from peerupgrade.core.messages.replies import Failed, Scanned
+from peerupgrade.core.messages.requests import Scan, StoredDocument
+from peerupgrade.core.model.collections import CollectionView, merged
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import UnavailableError
+from peerupgrade.runtime.collections.formats import Formats
+
+_PAGE_DOCUMENTS = 100
+# In this many documents, each field is changed to see whether the older format keeps the change.
+_UNKEPT_DOCUMENTS = 10
+
+
+async def rehearse(
+    formats: Formats,
+    store: Store,
+    version: Version,
+    parts: Mapping[str, CollectionView],
+    sample: int,
+) -> Rehearsal:
+    """Try converting up to `sample` documents to the format of `version`, without writing them.
+
+    The documents are those of the collection (a named set of shared data) to which `formats`
+    belongs. Return the numbers of successes and failures, with sizes and timings. `parts` has the
+    document counts of each part into which the collection is split across servers; there may be
+    only one.
+
+    Raises:
+        UnavailableError: The store does not answer.
+        DataError: No format is registered for this version.
+    """
+    records = dict(merged(list(parts.values())).counts)
+    rehearsal = Rehearsal(formats.collection, formats.written_at(version), records)
+    cursor, sample = "", min(sample, rehearsal.to_convert)
+    while cursor != "0" and rehearsal.sampled < sample:
+        began_s = time.perf_counter()
+        reply = await store.call(Scan(formats.collection, cursor or "0", _PAGE_DOCUMENTS))
+        if not isinstance(reply, Scanned):
+            reason = reply.reason if isinstance(reply, Failed) else repr(reply)
+            raise UnavailableError(f"{formats.collection!r} cannot be read: {reason}")
+        rehearsal.store_s += time.perf_counter() - began_s
+        rehearsal.scanned += len(reply.documents)
+        for key, document in reply.documents:
+            if document.format != rehearsal.target and rehearsal.sampled < sample:
+                _try_document(rehearsal, formats, key, document)
+        cursor = reply.cursor
+    return rehearsal
+
+
+def _try_document(
+    rehearsal: Rehearsal, formats: Formats, key: str, document: StoredDocument
+) -> None:
+    rehearsal.sampled += 1
+    began_s = time.perf_counter()
+    converted = formats.convert(key, document, rehearsal.target)
+    rehearsal.codec_s += time.perf_counter() - began_s
+    error = converted.error
+    if not error:
+        rehearsal.converted += 1
+        rehearsal.bytes_before += len(document.payload)
+        rehearsal.bytes_after += len(converted.payload)
+        if formats.is_reversible(rehearsal.target, document.format):
+            newer = StoredDocument(rehearsal.target, 0, converted.payload)
+            error = formats.find_loss(newer, document)
+            if rehearsal.converted <= _UNKEPT_DOCUMENTS:
+                rehearsal.unkept |= formats.find_unkept(newer, document.format)
+        else:
+            rehearsal.is_reversible = False
+    if error:
+        rehearsal.failed += 1
+        if len(rehearsal.failures) < FAILURES_MAX:
+            rehearsal.failures.append(Failure(key, document.format, error))

@@ -1,0 +1,116 @@
+"""Runs an upgrade test, and decides what a failure says about the upgrade.
+
+Theory of operation: the upgrade is blamed only if nothing else explains the failure. The first
+stage shows that the old release passes alone. After a later failure, the new release is tried alone
+on empty data. Then the same stages are repeated with the old release in both roles, because an
+application may fail whenever two copies of it run, or whenever it restarts. A finding in the schema
+needs neither of these runs.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from peerupgrade.testing.upgradetest.plan import Plan
+from peerupgrade.testing.upgradetest.result import (
+    NotTestedError,
+    StageError,
+    UpgradeTestResult,
+    Verdict,
+)
+from peerupgrade.testing.upgradetest.site import OLD, Site, open_site
+from peerupgrade.testing.upgradetest.stages import STAGES, Stages, failure_of
+
+_NOT_TESTED = "The upgrade was not tested."
+
+
+async def run_upgrade_test(plan: Plan, progress: Callable[[str], None]) -> UpgradeTestResult:
+    """Run an upgrade test. `progress` is told what it does."""
+    began_s = time.monotonic()
+    async with open_site(plan, progress) as site:
+        stages = Stages(site)
+        result = stages.result
+        if error := await stages.run():
+            result.verdict, result.summary, error, remedy = await _blame(site, stages, error)
+            result.failure, result.remedy = error.failure, error.remedy or remedy
+            if result.verdict == "release_fails" and _lacks_dotenv(site):
+                result.remedy = (
+                    "Your .env is not copied, because it may name your own database. Give the"
+                    f" variables that the application needs with --env. {result.remedy}"
+                )
+            result.logs = site.keep_logs()
+        elif not plan.check and stages.inspection.is_unchanged:
+            result.summary = "The new release has not changed the schema."
+        elif not plan.check:
+            result.summary = "The old release can keep using the new schema."
+    result.took_s = round(time.monotonic() - began_s, 1)
+    result.commands_s = round(site.commands_s, 1)
+    return result
+
+
+def _lacks_dotenv(site: Site) -> bool:
+    return Path(".env").is_file() and not (site.directories[OLD] / ".env").exists()
+
+
+async def _blame(
+    site: Site, stages: Stages, error: StageError
+) -> tuple[Verdict, str, StageError, str]:
+    """Return the verdict, its summary, the error that shows it, and the usual remedy."""
+    stage, notes = stages.result.stages[site.stage - 1], stages.result.notes
+    remedy = STAGES[stage.name]
+    if isinstance(error, NotTestedError):
+        return "not_tested", _NOT_TESTED, error, ""
+    if stage.number == 1:
+        if not stage.requests or site.problem():
+            remedy = "Correct the command, or add --install."
+        return "release_fails", "The old release fails alone, before any upgrade.", error, remedy
+    if stage.number == 2 and not stages.is_prepared and not site.problem():
+        remedy = (
+            "The migration works on an empty database, but not on that of the old release. Let it"
+            " continue from that release's last migration, and fill or correct existing rows"
+            " before it adds a constraint."
+        )
+    if stages.inspection.breaks_schema:  # at any stage, since a server may migrate when it starts
+        remedy = STAGES["old release, new one prepared"]
+    else:
+        if stage.number < len(STAGES) and (alone := await failure_of(stages.new_alone)):
+            if alone.failure.reason != error.failure.reason:
+                notes.append(f"At stage {stage.number}: {error.failure.reason}.")
+            if not stages.inspection.is_disposable:
+                notes.append(
+                    "Only the store and {data} were emptied for that. Other data needs --reset."
+                )
+            summary = "The new release also fails alone, so this says nothing about the upgrade."
+            command = "the check" if site.plan.check else "its commands"
+            return "release_fails", summary, alone, f"Correct the new release, or {command}."
+        if unchanged := await _against_itself(site, stages):
+            notes.append(f"With the new release, at stage {stage.number}: {error.failure.reason}.")
+            summary = f'{_NOT_TESTED} The test also fails if the "new" release is the old one.'
+            remedy = (
+                "Let two copies share uploads, sessions and secret keys, in {data} or {store} or"
+                " with --env. Make sure that the check and --prepare can be repeated."
+            )
+            return "not_tested", summary, unchanged, remedy
+    return "upgrade_fails", f"The upgrade fails at stage {stage.number}.", error, remedy
+
+
+async def _against_itself(site: Site, stages: Stages) -> StageError | None:
+    """Repeat the stages up to the failed one without any change, and return their failure."""
+
+    def progress(doing: str) -> None:
+        site.tell(f"trying the old release against itself, {doing}")
+
+    await site.close()
+    async with open_site(site.plan, progress, repeats=site) as second:
+        error = await Stages(second, repeats=stages).run(last=site.stage)
+        second.copy_logs(site.logs, "against-itself-")
+    site.commands_s += second.commands_s
+    if error and second.stage == 1 and not stages.inspection.is_disposable:
+        stages.result.not_tested.append(
+            "The old release against itself, because it fails on the data that the test has left."
+            " Give --reset."
+        )
+        return None
+    return error

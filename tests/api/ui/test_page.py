@@ -1,0 +1,384 @@
+"""What the page shows and does, with a node that says what a test tells it to."""
+
+import asyncio
+import threading
+import urllib.request
+from concurrent.futures import Future
+from contextlib import contextmanager
+from urllib.parse import unquote
+from xml.etree import ElementTree as ET
+
+import pytest
+from aiohttp import ClientSession, web
+from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, FakeNode, serving
+
+from peerupgrade.api.rollout_picture import COLOURS
+from peerupgrade.api.tokens import Scope, Token
+from peerupgrade.api.ui import asset
+from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.messages.requests import SetHold
+from peerupgrade.core.model.record import Bake
+from peerupgrade.core.rollout.bake_end import EndBake
+from peerupgrade.core.rollout.commands import AbortRollout
+from tests.cli.test_older_agents import busy
+from tests.cli.test_rollout import FAILED, ROLLOUT, TURN, knows
+from tests.support.values import replace
+
+VIEWS = ("now", "rollout", "raises", "data", "history")
+
+BROKEN_WORDS = """() => {
+  const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), broken = [];
+  while (texts.nextNode()) for (const found of texts.currentNode.data.matchAll(/[\\w.]+/g)) {
+    const word = document.createRange();
+    word.setStart(texts.currentNode, found.index);
+    word.setEnd(texts.currentNode, found.index + found[0].length);
+    if (word.getClientRects().length > 1) broken.push(found[0]);
+  }
+  return broken;
+}"""
+
+
+@contextmanager
+def proxy(url, path, *, keeps_host):
+    """Forward requests below a path, with the usual headers of nginx, or of Caddy and Traefik."""
+
+    async def forward(request):
+        kept = {name: text for name, text in request.headers.items() if name != "Host"}
+        host = {"Host": request.headers["Host"]} if keeps_host else {}
+        async with ClientSession(auto_decompress=False) as session:
+            target = url + request.path_qs.removeprefix(path.rstrip("/"))
+            body = await request.read() or None
+            async with session.request(
+                request.method, target, headers=kept | host, data=body, allow_redirects=False
+            ) as answer:
+                sent = web.StreamResponse(status=answer.status)
+                for name in ("Content-Type", "Content-Security-Policy", "Location"):
+                    if name in answer.headers:
+                        sent.headers[name] = answer.headers[name]
+                await sent.prepare(request)
+                async for part in answer.content.iter_any():
+                    await sent.write(part)
+                return sent
+
+    ready, ended = Future(), Future()
+
+    async def serve():
+        app = web.Application()
+        app.router.add_route("*", f"{path}{{rest:.*}}", forward)
+        runner = web.AppRunner(app, shutdown_timeout=0.1)
+        await runner.setup()
+        await web.TCPSite(runner, "127.0.0.1", 0).start()
+        ready.set_result(runner.addresses[0][1])
+        await asyncio.wrap_future(ended)
+        await runner.cleanup()
+
+    thread = threading.Thread(target=asyncio.run, args=[serve()])
+    thread.start()
+    try:
+        yield f"http://upgrades.example:{ready.result(10)}{path}"
+    finally:
+        ended.set_result(None)
+        thread.join()
+
+
+@pytest.fixture
+def node():
+    return FakeNode()
+
+
+@pytest.fixture
+def url(node):
+    with serving(node) as (address, _):
+        yield address
+
+
+def text(page):
+    return " ".join(page.inner_text("main").split())
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 320)])
+def test_everybody_can_use_every_view(open_page, node, url, scheme, width):
+    from axe_playwright_python.sync_playwright import Axe
+
+    busy(node)
+    size = {"width": width, "height": 900}
+    page = open_page(f"{url}/ui", color_scheme=scheme, viewport=size, bypass_csp=True)
+    for view in VIEWS:  # in one window, because each one takes a second to open
+        page.goto(f"{url}/ui#{view}")
+        page.reload()  # nothing of the previous view is left
+        page.wait_for_selector("main h1")
+        found = Axe().run(page).response["violations"]
+        assert [f"{one['id']}: {one['nodes'][0]['html']}" for one in found] == [], view
+        assert page.evaluate("document.documentElement.scrollWidth") <= width, view
+        assert page.evaluate(BROKEN_WORDS) == [], view
+
+
+def test_it_shows_changes_as_they_happen(open_page, node, url):
+    page = open_page(f"{url}/ui")
+    page.wait_for_selector("text=Acting version")
+    assert "Hold ann@desk" not in text(page)
+    node.knows(record=replace(RECORD, hold=HOLD))
+    page.wait_for_selector("text=ann@desk: month-end closing")
+    node.knows(members={"n1": MEMBERS["n1"]})
+    page.wait_for_selector("td:text-is('n2')", state="detached")
+    node.store_is_away()
+    page.wait_for_selector("#connection.lost >> text=the store does not answer")
+
+
+def test_containers_get_no_rollout_and_their_bake_time_can_be_ended(open_page, node, url):
+    bake = Bake(MEMBERS["n2"].installed, NOW_MS, NOW_MS + 900_000)
+    containers = {name: replace(one, ephemeral=True) for name, one in MEMBERS.items()}
+    node.knows(record=replace(RECORD, bake=bake), members=containers)
+    node.entries = [*[{"kind": "left", "by": "job", "routine": "1"}] * 200, {"kind": "raised"}]
+    page = open_page(f"{url}/ui#token=secret")
+    page.click("button:text('End the bake time')")
+    page.fill("[name=by]", "ann")
+    page.fill("[name=reason]", "fine")
+    page.click("dialog button.main")
+    page.wait_for_selector("text=End the bake time: done")
+    assert node.asked == [EndBake("ann", "fine")]
+    assert "Start a rollout" not in text(page)
+    page.click("nav >> text=Rollout")
+    page.wait_for_selector("text=by their platform")
+    assert "Restart all nodes" not in text(page)
+    page.click("nav >> text=History")
+    page.wait_for_selector("td:text-is('raised')")
+    assert "job" not in text(page)
+
+
+def test_texts_of_the_cluster_are_never_markup(open_page, node, url):
+    evil = "<img src=x onerror=alert(1)>"
+    member = replace(MEMBERS["n2"], failure=evil, zone=evil)
+    node.knows(members={"n1": MEMBERS["n1"], "n2": member})
+    page = open_page(f"{url}/ui")
+    page.wait_for_selector("table")
+    assert evil in page.inner_text("main")
+    assert page.query_selector("img") is None
+
+
+def test_a_raise_is_drawn(open_page, url):
+    page = open_page(f"{url}/ui#raises")
+    page.wait_for_selector("img.chart")
+    page.eval_on_selector("img.chart", "image => image.decode()")  # fails if it cannot be shown
+    assert "2 nodes switched to 1.0 in 9.8 ms" in page.get_attribute("img.chart", "alt")
+    assert "n2 8 ms" in text(page)
+
+
+@pytest.mark.parametrize(("view", "picture"), [("raises", "chart"), ("rollout", "timeline")])
+def test_pictures_fit_on_a_phone_and_stay_legible(open_page, node, url, view, picture):
+    busy(node)
+    page = open_page(f"{url}/ui#{view}", viewport={"width": 390, "height": 844})
+    page.wait_for_selector(f"img.{picture}[src]")
+    page.eval_on_selector(f"img.{picture}", "image => image.decode()")
+    box = page.query_selector(f"img.{picture}").bounding_box()
+    assert box["x"] >= 0
+    assert box["x"] + box["width"] <= 390
+    drawn = ET.fromstring(unquote(page.get_attribute(f"img.{picture}", "src").partition(",")[2]))
+    width = float(drawn.get("viewBox").split()[2])
+    assert box["width"] / width > 0.9  # texts of 14 pixels are not made smaller
+
+
+def test_an_action_asks_for_a_reason_and_shows_its_entry(open_page, node, url):
+    page = open_page(f"{url}/ui#token=secret")
+    page.click("text=Hold the acting version")
+    page.keyboard.type("ann")  # the first field has the focus
+    page.keyboard.press("Enter")
+    assert node.asked == [], "the reason is missing"
+    page.fill("[name=reason]", "closing")
+    page.keyboard.press("Enter")
+    page.wait_for_selector("#done >> text=History: raised, by n1, revision 7")
+    assert node.asked == [SetHold("ann", "closing", 0)]
+    assert "secret" not in page.url
+
+
+def test_without_the_token_it_says_how_to_get_it(open_page, node, url):
+    page = open_page(f"{url}/ui")
+    page.click("text=Hold the acting version")
+    page.fill("[name=by]", "ann")
+    page.fill("[name=reason]", "closing")
+    page.keyboard.press("Enter")
+    page.wait_for_selector("dialog >> text=peerupgrade ui")
+    assert node.asked == []
+
+
+def test_the_form_survives_the_question_for_the_token(open_page, node, url):
+    page = open_page(f"{url}/ui")
+    page.click("text=Hold the acting version")
+    page.fill("[name=by]", "ann")
+    page.fill("[name=reason]", "closing")
+    page.keyboard.press("Enter")
+    page.fill("[name=token]", "wrong")
+    page.keyboard.press("Enter")
+    page.wait_for_selector("dialog >> text=the token is wrong")
+    page.fill("[name=token]", "secret")
+    page.keyboard.press("Enter")
+    page.wait_for_selector("#done >> text=Hold the acting version: done")
+    assert node.asked == [SetHold("ann", "closing", 0)]
+
+
+def test_a_token_that_may_only_read_is_told_so(open_page, node):
+    with serving(node, others=[Token(b"reading", Scope.READ, "wall")]) as (url, _):
+        page = open_page(f"{url}/ui")
+        page.click("text=Hold the acting version")
+        for fields in ({"by": "ann", "reason": "closing"}, {"token": "reading"}):
+            for name, value in fields.items():
+                page.fill(f"[name={name}]", value)
+            page.keyboard.press("Enter")
+        page.wait_for_selector("dialog >> text=the token wall may not do this")
+        page.context.close()
+    assert node.asked == []
+
+
+@pytest.mark.parametrize("path", ["/", "/upgrades/"])
+def test_it_works_behind_a_proxy_that_keeps_the_host(open_page, node, url, path):
+    with proxy(url, path, keeps_host=True) as address:
+        page = open_page(address)
+        page.wait_for_selector("dialog >> text=give the node's token")
+        page.fill("[name=token]", "secret")
+        page.keyboard.press("Enter")
+        page.click("text=Hold the acting version")
+        page.fill("[name=by]", "ann")
+        page.fill("[name=reason]", "closing")
+        page.keyboard.press("Enter")
+        page.wait_for_selector("#done >> text=done")
+        page.context.close()
+    assert node.asked == [SetHold("ann", "closing", 0)]
+
+
+def test_it_names_the_header_that_a_proxy_must_keep(open_page, node, url):
+    with proxy(url, "/upgrades/", keeps_host=False) as address:
+        page = open_page(f"{address}ui#token=secret")
+        page.click("text=Hold the acting version")
+        page.fill("[name=by]", "ann")
+        page.fill("[name=reason]", "closing")
+        page.keyboard.press("Enter")
+        page.wait_for_selector("dialog >> text=proxy_set_header Host $http_host")
+        page.context.close()
+    assert node.asked == []
+
+
+def failed_everywhere(node, count):
+    """The installation has failed on all nodes but one, for the same reason."""
+    names = [f"n{number}" for number in range(2, count + 2)]
+    turns = tuple(replace(TURN, id=f"4.{20 + at}", node=name) for at, name in enumerate(names))
+    members = {
+        turn.node: replace(MEMBERS["n2"], id=turn.node, turn_progress=replace(FAILED, turn=turn.id))
+        for turn in turns
+    }
+    record = replace(RECORD, rollout=replace(ROLLOUT, turns=turns))
+    node.knows(record=record, members={"n1": MEMBERS["n1"], **members})
+    found = tuple(find_blockers(node.the_report.snapshot, NOW_MS))
+    node.the_report = replace(node.the_report, blockers=found)
+
+
+def test_it_says_first_that_somebody_is_needed(open_page, node, url):
+    node.the_report = replace(node.the_report, blockers=())
+    page = open_page(f"{url}/ui")
+    page.wait_for_selector("#headline.well >> text=All is well")
+    assert page.title() == "web - peerupgrade"
+    failed_everywhere(node, 40)
+    page.wait_for_selector("#headline.urgent >> text=step failed: n2, n3, n4, n5, n6 and 35 more")
+    assert page.title() == "! web - peerupgrade"
+    assert text(page).count("no room") == 1  # equal errors are told once
+    assert page.locator(".cells .urgent").count() == 40
+    assert page.locator("#banner button").all_inner_texts() == [
+        "Retry the failed step: 40 nodes",
+        "Skip the node: 40 nodes",
+        "Roll back all nodes",
+    ]
+
+
+def test_roll_back_is_one_step_away(open_page, node, url):
+    knows(node)
+    page = open_page(f"{url}/ui#token=secret")
+    page.click("button:has-text('Roll back')")
+    page.fill("[name=by]", "ann")
+    page.fill("[name=reason]", "broken")
+    page.keyboard.press("Enter")
+    page.wait_for_selector("#done >> text=done")
+    assert node.asked == [AbortRollout("ann", "broken", rollback=True)]
+
+
+def test_without_scripts_there_is_a_plain_status(open_page, url):
+    page = open_page(f"{url}/ui", java_script_enabled=False)
+    page.click("text=The status without it")
+    assert "acting version 1.0" in " ".join(page.inner_text("main").split())
+    assert "n2 has 1.0 installed" in page.inner_text("main")
+
+
+def test_the_page_is_small_and_may_load_nothing_else(url):
+    assert sum(len(asset(name)) for name in ("page.html", "app.js", "app.css")) < 150_000
+    with urllib.request.urlopen(f"{url}/ui") as response:
+        policy = response.headers["Content-Security-Policy"]
+    assert "default-src 'none'" in policy
+    assert "unsafe" not in policy
+
+
+@pytest.mark.trial
+def test_a_page_that_stays_open_does_not_grow(open_page, node, url):
+    def used_after(changes):
+        page = open_page(f"{url}/ui")
+        for number in range(changes):
+            node.knows(members={**MEMBERS, "n2": replace(MEMBERS["n2"], failure=f"try {number}")})
+            page.get_by_text(f"try {number}").first.wait_for()
+        browser = page.context.new_cdp_session(page)
+        browser.send("Performance.enable")
+        # A page that draws between the collection and the count has new garbage.
+        browser.send("Emulation.setScriptExecutionDisabled", {"value": True})
+        browser.send("HeapProfiler.collectGarbage")
+        metrics = browser.send("Performance.getMetrics")["metrics"]
+        found = {one["name"]: one["value"] for one in metrics}
+        return [found[name] for name in ("Nodes", "JSEventListeners", "JSHeapUsedSize")]
+
+    for early, late in zip(used_after(20), used_after(220), strict=True):
+        assert late < early * 1.2
+
+
+def test_a_rollout_is_drawn(open_page, node, url):
+    def entry(at_s, kind, inputs=""):
+        known = {"by": "n1", "epoch": "4", "revision": "13", "before": "1.0", "after": "1.0"}
+        at_ms = NOW_MS - 60_000 + at_s * 1000
+        return {"id": f"{at_ms}-0", "at_ms": str(at_ms), "kind": kind, "inputs": inputs, **known}
+
+    took = "n1: undrain ended; took: n1 drain 2.0 s, install 8.0 s"
+    found = [entry(0, "rollout to 2.0"), entry(1, "turn given", "n1 has 1.0; n2 has 1.0")]
+    node.entries = [*found, entry(11, "turn ended", took)][::-1]
+    knows(node)
+    page = open_page(f"{url}/ui#rollout")
+    page.wait_for_selector("img.timeline")
+    page.eval_on_selector("img.timeline", "image => image.decode()")  # fails if it cannot be shown
+    with page.expect_download() as download:
+        page.click("text=Save the picture")
+    picture = ET.parse(download.value.path()).getroot()
+    drawn = [one.get("fill") for one in picture.iter("{http://www.w3.org/2000/svg}rect")]
+    assert download.value.suggested_filename == "rollout.svg"
+    texts = list(picture.itertext())
+    assert "web: rollout to 2.0" in texts
+    assert any(text.startswith("2 nodes, in progress, 2026-05-28") for text in texts)
+    for step in ("drain", "install", "failed"):
+        assert drawn.count(COLOURS[step]) == 2, step  # in the legend and in the row of a node
+
+
+def test_a_long_reason_does_not_break_the_words_beside_it(open_page, url):
+    entry = {"id": "1-0", "kind": "held", "by": "deployment", "inputs": "a long reason " * 60}
+    page = open_page(f"{url}/ui")
+    page.route("**/v1/history*", lambda route: route.fulfill(json={"entries": [entry]}))
+    page.click("text=History")
+    page.click("text=show all")
+    page.wait_for_selector(f"text={entry['inputs']}")
+    assert page.evaluate(BROKEN_WORDS) == []
+
+
+@pytest.mark.parametrize(("status", "words"), [(502, "status 502"), (401, "header Authorization")])
+def test_an_error_of_a_proxy_is_explained(open_page, url, status, words):
+    page = open_page(f"{url}/ui")
+    page.route("**/v1/board", lambda route: route.fulfill(status=status, body="<html>"))
+    page.reload()
+    page.wait_for_selector(f"#connection:has-text('{words}')")
+
+
+def test_without_its_node_it_does_not_claim_to_know_the_state(open_page, node):
+    with serving(node) as (url, _):
+        page = open_page(f"{url}/ui")
+        page.wait_for_selector("#headline")
+    page.wait_for_selector("#headline:has-text('not known')")

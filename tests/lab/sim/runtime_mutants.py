@@ -1,0 +1,53 @@
+"""Mutants of `runtime/` and `integrations/`, which the simulator never runs."""
+
+from tests.lab.sim.tags import Mutant
+
+_UNLOCKED = """
+run = self._next_run()
+if run.thread is not None or run.state is not State.NEW:
+    return None
+run.thread = thread = NodeThread()
+"""
+_LOOKS_AT_ONCE = """
+if self._guards.are_drained(behaviour):
+    asyncio.get_running_loop().call_soon(self._feed, Drained(attempt))
+else:
+    self._tasks.keep(partial(self._drain, behaviour, attempt))
+"""
+
+RUNTIME_MUTANTS = [
+    Mutant("ASGI startup", "the acting version rises during an ASGI startup"),
+    Mutant("ASGI error", "the error of a startup is hidden", "self._has_answered"),
+    Mutant("aiohttp startup", "the acting version rises during a startup of aiohttp"),
+    Mutant("startup limit", "a rollout goes on during a long startup", "False"),
+    Mutant("startup timer", "a timer raises the version for any slow startup", "True"),
+    Mutant("lone raise", "a short program never sees its own version"),
+    Mutant("boundary", "a callback's CancelledError ends its task", "True"),
+    Mutant("hook thread", "a plain hook blocks the event loop", "True"),
+    Mutant("hook twice", "a hook runs beside its cancelled attempt"),
+    Mutant("hook at stop", "the next master repeats a hook that still runs", "False"),
+    Mutant("kept task", "health checks end when the program cancels all tasks", "False"),
+    Mutant("last write", "the node stops before the cancelled tasks of its program"),
+    Mutant("dead driver", "a node without a driver admits work", "False"),
+    Mutant("late timer", "an operation begins after the end of the lease", "self.serving"),
+    Mutant("guard race", "an operation begins although the node has changed meanwhile", "True"),
+    Mutant("steady race", "a cached operation begins after the drain", "False"),
+    Mutant(
+        "steady before drain",
+        "the old version is still cached when the drain looks",
+        _LOOKS_AT_ONCE,
+        whole=True,
+    ),
+    Mutant("fork run", "a child keeps the run of its parent"),
+    Mutant("fork lock", "two threads of a child each start a node", _UNLOCKED, whole=True),
+    Mutant("fork checksum", "a torn entry is used", "entry"),
+    Mutant("closed file", "a file of the application is overwritten", "True"),
+    Mutant("child guard", "a switch is confirmed while a child's operation runs"),
+    Mutant("dead parent", "an orphan serves on at the last version", "False"),
+    Mutant("hanging parent", "a child misses a raise together with its parent", "True"),
+    Mutant("reaper", "the member of an ended child stays", "False"),
+    Mutant("living child", "the member of a running child is removed", "True"),
+    Mutant("uwsgi", "a thread runs while uWSGI forks", "False"),
+    Mutant("R53 full", "gates have no answer while the store is full"),
+    Mutant("R53 unverified", "a new worker waits for the verification of the store"),
+]

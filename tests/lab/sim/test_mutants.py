@@ -1,0 +1,54 @@
+"""Every guard of the protocol has a test that fails without it."""
+
+import ast
+
+import pytest
+
+from tests.lab.sim.mutants import MUTANTS
+from tests.lab.sim.mutation import known_tests, noticing_test, processes
+from tests.lab.sim.tags import Mutant, mutated, tags, with_change
+
+
+@pytest.fixture(scope="module")
+def verdicts(request):
+    """Rule -> the future name of the test that notices, for the mutants that were selected."""
+    selected = [
+        item.callspec.params["mutant"].rule
+        for item in request.session.items
+        if item.path == request.path and "verdicts" in item.fixturenames
+    ]
+    known, pool = known_tests(), processes()
+    yield {rule: pool.submit(noticing_test, rule, known.get(rule, "")) for rule in selected}
+    pool.shutdown(cancel_futures=True)
+
+
+@pytest.mark.trial
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.rule)
+def test_mutant_is_noticed(mutant, verdicts):
+    assert verdicts[mutant.rule].result(), f"{mutant.rule}: {mutant.what}"
+
+
+def test_every_mutant_is_valid_code():
+    for mutant in MUTANTS:
+        compile(mutated(mutant), mutant.path, "exec")
+
+
+def test_every_tag_has_one_mutant():
+    assert sorted(tags()) == sorted(mutant.rule for mutant in MUTANTS)
+
+
+@pytest.mark.parametrize(
+    ("change", "result"),
+    [
+        ({}, "pass"),
+        ({"becomes": "False"}, "if False: stop(late)"),
+        ({"part": "late"}, "if f(a, b=a.c): stop(late)"),
+        ({"part": "b", "becomes": "0"}, "if late or f(a, b=0): stop(late)"),
+        ({"becomes": "return", "whole": True}, "return"),
+    ],
+)
+def test_a_mutant_changes_only_its_part(change, result):
+    tree = ast.parse("if late or f(a, b=a.c): stop(late)")
+    with pytest.raises(AssertionError, match="2 parts have 'a'"):
+        with_change(tree, 1, Mutant("R1", "", part="a"))
+    assert ast.dump(with_change(tree, 1, Mutant("R1", "", **change))) == ast.dump(ast.parse(result))

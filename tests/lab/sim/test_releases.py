@@ -1,0 +1,31 @@
+"""Every kind of bad release, crossed with everything else that happens to a rollout."""
+
+from random import Random
+
+import pytest
+
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.releases.programs import Flaw
+from peerupgrade.lab.sim.releases.scenario import Mishap, ScenarioRun, draw_scenario
+
+
+@pytest.mark.parametrize("flaw", Flaw, ids=lambda flaw: flaw.name)
+@pytest.mark.parametrize(
+    "draws", [range(1), pytest.param(range(1, 12), marks=pytest.mark.trial)], ids=["once", "often"]
+)
+def test_a_release_costs_no_more_than_the_budget(flaw, draws):
+    coverage = Coverage()
+    for mishap in Mishap:
+        for draw in draws:
+            rng = Random(f"{flaw.name} {mishap.name} {draw}")
+            scenario = draw_scenario(rng, flaw, mishap)
+            print(draw, scenario)
+            ScenarioRun(scenario, rng, coverage).play()
+    assert coverage.exercised
+
+
+@pytest.mark.parametrize("seed", [137, 180, 183, 20510, 22566])
+def test_a_raise_waits_for_a_node_whose_upgrade_the_store_had_lost(seed):
+    rng, coverage = Random(seed), Coverage()
+    ScenarioRun(draw_scenario(rng, mishap=Mishap.LOST_WRITES), rng, coverage).play()
+    assert coverage.exercised["S50 a successful wait is true"]
