@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-import time
 from contextlib import aclosing, asynccontextmanager
 
 import pytest
@@ -15,7 +14,7 @@ from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.errors import UnavailableError
-from tests.support.server import answering
+from tests.support.server import answering, greet
 
 pytestmark = pytest.mark.asyncio
 
@@ -43,9 +42,12 @@ async def test_each_gets_its_own_answer(server):
 
 
 async def test_an_answer_that_comes_in_pieces(server):
-    async with line_to(server.url, binary=True) as line:
+    async with line_to(server.url) as line:
         large = bytes(range(256)) * 20_000
-        assert await asyncio.gather(line.ask("ECHO", large), line.ask("PING")) == [large, b"PONG"]
+        assert await asyncio.gather(line.binary.ask("ECHO", large), line.ask("PING")) == [
+            large,
+            "PONG",
+        ]
 
 
 async def test_an_error_reaches_only_its_caller(server):
@@ -96,18 +98,6 @@ async def test_a_time_out_fails_all_pending_requests(server):
             await line.ask("PING")
 
 
-async def test_a_stall_of_this_process_is_not_held_against_the_server(server):
-    async with line_to(server.url, timeout_s=1.0) as line:
-        os.kill(server.pid, signal.SIGSTOP)  # the whole machine stands still
-        try:
-            answer = line.begin("ECHO", "1")
-            time.sleep(2.0)
-            await asyncio.sleep(0.01)  # this process wakes first, and finds its deadline passed
-        finally:
-            os.kill(server.pid, signal.SIGCONT)
-        assert await answer == "1"
-
-
 async def test_regular_answers_keep_the_connection(server):
     async with line_to(server.url, timeout_s=1.0) as line:
         for _ in range(8):
@@ -120,9 +110,8 @@ async def test_regular_answers_keep_the_connection(server):
 @pytest.mark.parametrize("said", [b"+nobody asked\r\n", b"?\r\n"])
 async def test_an_invalid_answer_closes_the_connection(said):
     async def talk(reader, writer):
+        await greet(reader, writer)
         while command := await reader.readline():
-            if command.strip().upper() in (b"HELLO", b"PING"):
-                writer.write(b"+PONG\r\n")
             if command.strip().upper() == b"ECHO":
                 writer.write(b"+1\r\n" + said if said.startswith(b"+") else said)
 

@@ -1,8 +1,6 @@
 """Store URLs, and connections to a single server."""
 
 import asyncio
-import contextlib
-import datetime as dt
 import os
 import signal
 import socket
@@ -10,9 +8,6 @@ import ssl
 import time
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.redis.connect import Access, RedisLink
@@ -29,31 +24,11 @@ from tests.adapters.topologies import (
     port_of,
     started,
 )
-from tests.support.server import answering
+from tests.support.authority import own_authority
+from tests.support.server import answering, greet
 from tests.support.servers import on_every_server
 
 on_both_addresses = pytest.mark.parametrize("tcp", [False, True], ids=["unix", "tcp"])
-
-
-def own_authority(directory):
-    """A server's TLS for `localhost`, and the file by which clients trust it."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "localhost")])
-    now = dt.datetime.now(dt.UTC)
-    certificate = (
-        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
-        .not_valid_before(now - dt.timedelta(hours=1))
-        .not_valid_after(now + dt.timedelta(hours=1))
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .sign(key, hashes.SHA256())
-    )
-    encoding, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
-    (directory / "key").write_bytes(key.private_bytes(encoding, form, serialization.NoEncryption()))
-    (directory / "certificate").write_bytes(certificate.public_bytes(encoding))
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(directory / "certificate", directory / "key")
-    return tls, directory / "certificate"
 
 
 class TestUrl:
@@ -279,16 +254,11 @@ class TestClient:
 
     @pytest.mark.asyncio
     async def test_uses_tls_where_the_url_says_so(self, tmp_path, monkeypatch):
-        async def answer(reader, writer):
-            while (await reader.readline()).strip() != b"PING":
-                pass
-            writer.write(b"+OK\r\n+PONG\r\n")
-
         tls, certificate = own_authority(tmp_path)
         monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
-        async with answering(answer, ssl=tls) as port:
+        async with answering(greet, ssl=tls) as port:
             async with connected(link_to(f"rediss://localhost:{port}")) as client:
-                assert client._transport.get_extra_info("cipher")
+                assert client._redis._writer.get_extra_info("cipher")
             with pytest.raises(ConfigError, match=r"certificate is not valid for '127\.0\.0\.1'"):
                 await link_to(f"rediss://127.0.0.1:{port}").connect()
             monkeypatch.delenv("SSL_CERT_FILE")
@@ -300,37 +270,27 @@ class TestClient:
     async def test_shows_its_certificate_to_a_server_that_requires_one(self, tmp_path):
         """As Redis does by default."""
 
-        async def answer(reader, writer):
-            while (await reader.readline()).strip() != b"PING":
-                pass
-            writer.write(b"+OK\r\n+PONG\r\n")
-
         tls, certificate = own_authority(tmp_path)
         tls.verify_mode = ssl.CERT_REQUIRED
         tls.load_verify_locations(certificate)
-        async with answering(answer, ssl=tls) as port:
+        async with answering(greet, ssl=tls) as port:
             url = f"rediss://localhost:{port}?ssl_ca_certs={certificate}"
             own = f"{url}&ssl_certfile={certificate}&ssl_keyfile="
             async with connected(link_to(f"{own}{tmp_path / 'key'}")) as client:
-                assert client._transport.get_extra_info("cipher")
+                assert client._redis._writer.get_extra_info("cipher")
             for wrong in (certificate, "missing"):
                 with pytest.raises(ConfigError, match="cannot use the certificates of rediss://"):
                     await link_to(f"{own}{wrong}").connect()
 
     @pytest.mark.asyncio
     async def test_checks_of_the_certificate_can_be_turned_off(self, tmp_path, caplog):
-        async def answer(reader, writer):
-            while (await reader.readline()).strip() not in (b"PING", b""):
-                pass
-            writer.write(b"+OK\r\n+PONG\r\n")
-
         tls, certificate = own_authority(tmp_path)
-        async with answering(answer, ssl=tls) as port:
+        async with answering(greet, ssl=tls) as port:
             url = f"rediss://127.0.0.1:{port}?ssl_min_version=772&"
             any_name = "ssl_check_hostname=false"
             for options in ("ssl_cert_reqs=none", f"{any_name}&ssl_ca_certs={certificate}"):
                 async with connected(link_to(url + options)) as client:
-                    assert client._transport.get_extra_info("cipher")
+                    assert client._redis._writer.get_extra_info("cipher")
                 assert f"{options.partition('&')[0]} accepts" in caplog.text
             with pytest.raises(ConfigError, match="self-signed certificate"):
                 await link_to(url + any_name).connect()
@@ -374,7 +334,7 @@ class TestClient:
             started(tmp_path, binary) as server,
             connected(link_to(server.url)) as client,
         ):
-            sock = client._transport.get_extra_info("socket")
+            sock = client._redis._writer.get_extra_info("socket")
             assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
             assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 3000
 
@@ -407,14 +367,14 @@ class TestErrors:
 
     @on_every_server
     @pytest.mark.asyncio
-    async def test_needless_password(self, tmp_path, binary):
+    async def test_a_needless_password_is_ignored(self, tmp_path, binary):
         async with (
             started(tmp_path, binary) as server,
             connected(link_to(server.url)) as client,
         ):
             await client.ask("CONFIG", "SET", "requirepass", "")
-            with pytest.raises(ConfigError, match="has no password, but the URL gives one"):
-                await link_to(server.url).connect()
+            async with connected(link_to(server.url)) as other:
+                assert await other.ask("PING") == "PONG"
 
     @pytest.mark.asyncio
     async def test_dead_port(self):
@@ -456,15 +416,8 @@ class TestErrors:
             assert 0.2 < time.monotonic() - begin < 5
 
     @pytest.mark.asyncio
-    async def test_the_timeout_is_for_the_whole_of_connecting(self):
-        async def slow(reader, writer):
-            with contextlib.suppress(OSError, asyncio.CancelledError):
-                while await reader.read(1000):
-                    for _ in range(3):
-                        await asyncio.sleep(0.3)
-                        writer.write(b"+OK\r\n")
-
-        async with answering(slow) as port:
+    async def test_the_timeout_also_covers_the_choice_of_the_database(self):
+        async with answering(greet) as port:
             link = link_to(f"redis://:{PASSWORD}@127.0.0.1:{port}/1", timeout_s=0.5)
             with pytest.raises(UnavailableError, match="did not answer in time"):
                 await link.connect()

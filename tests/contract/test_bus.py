@@ -19,7 +19,7 @@ from peerupgrade.core.messages.requests import Init
 from peerupgrade.errors import UnavailableError
 from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
-from tests.support.server import answering
+from tests.support.server import HELLO, answering
 from tests.support.store_link import link_to
 
 PING_S = 0.2
@@ -341,7 +341,7 @@ async def test_a_refused_ping_is_a_sign_of_life(name):
         pings = 0
         while command := (await reader.readline()).strip().upper():
             if command == b"HELLO":
-                writer.write(b"+OK\r\n")
+                writer.write(HELLO)
             if command == b"SUBSCRIBE":
                 writer.write(b">3\r\n$9\r\nsubscribe\r\n$1\r\nx\r\n:1\r\n")
             if command == b"PING":

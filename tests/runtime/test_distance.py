@@ -20,7 +20,7 @@ from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.visitor import Visitor
 from tests.adapters import topologies
 from tests.support.distance import distant_port, distant_url
-from tests.support.server import answering
+from tests.support.server import answering, greet
 from tests.support.store_link import link_to
 from tests.support.waiting import WAIT_S, eventually, until
 
@@ -95,8 +95,7 @@ async def test_closing_does_not_wait_for_a_name(url, names):
 
 async def test_a_reply_may_take_long_while_it_arrives():
     async def answer(reader, writer):
-        await reader.readuntil(b"PING")
-        writer.write(b"+OK\r\n+PONG\r\n")
+        await greet(reader, writer)
         await reader.readuntil(b"GET")
         for byte in b"$9\r\n123456789\r\n":
             writer.write(bytes([byte]))

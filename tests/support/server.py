@@ -4,6 +4,14 @@ import asyncio
 import contextlib
 from asyncio.selector_events import BaseSelectorEventLoop
 
+HELLO = b"%1\r\n+proto\r\n:3\r\n"  # the least that redis-py accepts
+
+
+async def greet(reader, writer):
+    """Answer the login of a client, as a Redis server does."""
+    if await reader.read(1000):
+        writer.write(HELLO)
+
 
 def close_late_connections():
     """Close a connection whose server ends between accepting and serving it.

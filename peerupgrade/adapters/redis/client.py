@@ -84,7 +84,6 @@ class StoreClient:
     Args:
         link: Finds the server and opens connections to it.
         timeout_s: The limit for each round trip.
-        binary: Whether replies are bytes instead of text.
         closes_idle: Whether the connection is closed when no request has used it for a while.
         spares: Returns other clients of the same server, whose open connections may be borrowed.
     """
@@ -94,13 +93,11 @@ class StoreClient:
         link: RedisLink,
         *,
         timeout_s: float,
-        binary: bool = False,
         closes_idle: bool = False,
         spares: Callable[[], Iterable[StoreClient]] = tuple,
     ) -> None:
         self._link = link
         self._timeout_s = timeout_s
-        self._binary = binary
         self._shared: Shared | None = None
         self._closes_idle, self._spares = closes_idle, spares
         self._borrows_until_s = -inf
@@ -213,7 +210,7 @@ class StoreClient:
         return attempt.result()
 
     async def _open(self) -> Shared:
-        line = await self._link.connect(timeout_s=self._timeout_s, binary=self._binary)
+        line = await self._link.connect(timeout_s=self._timeout_s)
         self._shared = Shared(line, self, asyncio.get_running_loop().time())
         if self._closes_idle:
             _watch_idleness(self._shared)

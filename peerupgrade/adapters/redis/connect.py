@@ -14,7 +14,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from peerupgrade.adapters.redis.dial import L, dial
+from peerupgrade.adapters.redis.dial import dial, load_redis_py
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.line import Line
@@ -38,6 +38,7 @@ class Access:
     """
 
     def __init__(self, url: StoreUrl, read_url: Callable[[], str] | None = None) -> None:
+        load_redis_py()
         self.read_url, self._failure = read_url, ""
         self._set(url)
         self.names = HostNames()
@@ -103,12 +104,11 @@ class RedisLink:
         """URL of the store."""
         return self.access.url
 
-    async def connect(self, *, timeout_s: float | None = None, binary: bool = False) -> Line:
+    async def connect(self, *, timeout_s: float | None = None) -> Line:
         """Open a new connection to the primary server.
 
         Args:
             timeout_s: The limit for each round trip. The default is that of the link.
-            binary: Whether replies are bytes instead of text.
 
         Raises:
             UnavailableError: No server can be used now.
@@ -116,38 +116,20 @@ class RedisLink:
         """
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         try:
-            return await self.attach(Line(limit_s, binary=binary), limit_s)
+            return await self._connect(limit_s)
         except ConfigError:
             if not self.access.renew():
                 raise
-            return await self.attach(Line(limit_s, binary=binary), limit_s)
+            return await self._connect(limit_s)
 
-    async def attach(self, line: L, timeout_s: float) -> L:
-        """Connect an unconnected `Line` (a Redis connection) to the primary server, and return it.
-
-        Raises:
-            UnavailableError: No server can be used now.
-            ConfigError: A setting is wrong, for example the password.
-        """
+    async def _connect(self, timeout_s: float) -> Line:
         url = self.url
         with redis_errors(url, "connect"):
             if url.kind == "sentinel":
-                return await self.access.sentinels.attach(line, timeout_s)
+                return await self.access.sentinels.connect(timeout_s)
             address = await self.find_primary(timeout_s)
             with redis_errors(url.at(address), "connect"):
-                return await self._dial(line, address, db=url.db)
-
-    async def _dial(self, line: L, address: Address | None, *, db: int = 0) -> L:
-        url = self.url
-        return await dial(
-            line,
-            url,
-            address,
-            self.access.names,
-            username=url.username,
-            password=url.password,
-            db=db,
-        )
+                return await dial(self.url, address, self.access.names, timeout_s)
 
     async def find_primary(self, timeout_s: float | None = None) -> Address | None:
         """Return the address of the primary server, or None if the URL names a Unix socket."""
@@ -183,7 +165,7 @@ class RedisLink:
         """Follow a Redis Cluster's redirections to the server that holds this link's key."""
         for _ in range(_REDIRECTIONS_MAX):
             with redis_errors(self.url.at(address), "connect"):
-                line = await self._dial(Line(timeout_s), address)
+                line = await dial(replace(self.url, db=0), address, self.access.names, timeout_s)
             async with contextlib.aclosing(line):
                 owner = await self.ask_owner(line, address)
             if owner == address:

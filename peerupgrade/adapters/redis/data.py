@@ -131,7 +131,7 @@ class RedisData:
     ) -> None:
         self._keys = Keys(cluster)
         self._is_partition = is_partition
-        connect = partial(connect, binary=True, closes_idle=True)
+        connect = partial(connect, closes_idle=True)
         self._small: StoreClient = connect(timeout_s=timeout_s, spares=lambda: (self._pages, own))
         self._pages: StoreClient = connect(timeout_s=timeout_s, spares=lambda: (self._small, own))
         self._replicas = replicas

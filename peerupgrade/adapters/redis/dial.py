@@ -1,92 +1,91 @@
-"""Connects to one Redis or Valkey server, and authenticates."""
+"""Connects to one Redis or Valkey server, at the first of its addresses that answers."""
 
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
+from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
-from typing import TypeVar
+from functools import cache, partial
 
-from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError
+from packaging.version import Version
+
+from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.host_names import HostNames
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.line import Line, MakeConnection
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError
 
-_DEAD_PEER_S = 3
 _HELLO_ATTEMPTS = 3
+_LISTEN_S = 0.05
 _TLS_ROUND_TRIPS = 3  # one for TCP, and up to two for TLS
+_OLDEST_REDIS_PY = "5.2.1"
+_INSTALL = (
+    "an installation with --no-deps must name it:"
+    f' pip install "redis>={_OLDEST_REDIS_PY},<9" "hiredis>=3.2,<4"'
+)
 
-L = TypeVar("L", bound=Line)
+
+@cache
+def load_redis_py() -> None:
+    """Import redis-py before a time limit is running.
+
+    Raises:
+        ConfigError: It is missing or too old.
+    """
+    try:
+        import hiredis  # noqa: F401 - redis-py would silently use another parser
+        import redis.asyncio
+    except ModuleNotFoundError as error:
+        raise ConfigError(
+            f"a connection to the store needs the package {error.name}, which is not installed",
+            hint=_INSTALL,
+        ) from error
+    if Version(redis.__version__) < Version(_OLDEST_REDIS_PY):
+        raise ConfigError(
+            f"a connection to the store needs a newer package redis than {redis.__version__}",
+            hint=_INSTALL,
+        )
 
 
-async def dial(
-    line: L,
-    url: StoreUrl,
-    address: Address | None,
-    names: HostNames,
-    *,
-    username: str = "",
-    password: str = "",
-    db: int = 0,
-) -> L:
-    """Connect an unconnected `Line` object to one Redis server, log in and select the database.
+async def dial(url: StoreUrl, address: Address | None, names: HostNames, timeout_s: float) -> Line:
+    """Connect to one server, with the credentials and the database of `url`.
 
-    Return `line`, which is then an open Redis connection. `address` is None if the URL names a Unix
-    socket. `username` is empty if there is only a password, and `password` is empty if the server
-    needs none. The time limit of `line` applies to each round trip, and not to the name lookup.
+    `address` is None if the URL names a Unix socket. The time limit applies to each round trip, and
+    not to the name lookup.
 
     Raises:
         ReplyError: The server refuses the connection.
         OSError, ProtocolError: No connection could be made.
     """
-    await _open(line, url, address, names)
-    commands: list[tuple[str | int, ...]] = [("HELLO", 3), ("PING",)]
-    if db:
-        commands.insert(0, ("SELECT", db))
-    if password:
-        user = (username,) if username else ()
-        commands.insert(0, ("AUTH", *user, password))
+    connect = partial(_open, url, address, names, timeout_s)
+    login = {"username": url.username, "password": url.password} if url.password else {}
     try:
-        for reply in line.begin_all(*commands):
-            await reply
-    except BaseException as error:
-        await line.aclose()
-        if isinstance(error, ConnectionResetError) and await _lacks_hello(
-            line.timeout_s, url, address, names
-        ):
-            raise ConfigError(
-                f"{url} cannot be the store, because it answers PING but closes the connection on"
-                " HELLO 3, as twemproxy does",
-                hint="give the URL of a server behind that proxy",
-            ) from error
-        raise
-    return line
+        return await connect(protocol=3, db=url.db, **login)
+    except ConnectionResetError as error:
+        # A server that dies just after its answer to PING looks like a proxy without HELLO, but
+        # only once. The verdict ends a starting node, so the same must happen several times.
+        for _ in range(_HELLO_ATTEMPTS):
+            if not await _hangs_up_on_hello(connect):
+                raise
+        raise ConfigError(
+            f"{url} cannot be the store, because it answers PING but closes the connection on"
+            " HELLO 3, as twemproxy does",
+            hint="give the URL of a server behind that proxy",
+        ) from error
 
 
-async def _lacks_hello(
-    timeout_s: float, url: StoreUrl, address: Address | None, names: HostNames
-) -> bool:
-    """Tell a proxy that lacks HELLO from an outage.
+async def _hangs_up_on_hello(connect: Callable[..., Awaitable[Line]]) -> bool:
+    """Return True if a new connection gets an answer to PING, and is then closed on HELLO.
 
-    A server that dies just after its answer to PING looks like such a proxy, but only once. The
-    verdict ends a starting node, so the same must happen on several connections in a row.
+    Raises:
+        ReplyError: The server refuses the connection.
     """
-    for _ in range(_HELLO_ATTEMPTS):
-        if not await _hangs_up_on_hello(Line(timeout_s), url, address, names):
-            return False
-    return True
-
-
-async def _hangs_up_on_hello(
-    line: Line, url: StoreUrl, address: Address | None, names: HostNames
-) -> bool:
-    """Return True if a new connection gets an answer to PING, and is then closed on HELLO."""
-    with suppress(*CONNECTION_ERRORS):
-        await _open(line, url, address, names)
-        async with aclosing(line):
+    with suppress(OSError, ProtocolError):
+        async with aclosing(await connect(protocol=2)) as line:
+            # A full server says so and hangs up. A write would fail before that is read.
+            await asyncio.wait([line.lost], timeout=_LISTEN_S)
             try:
                 await line.ask("PING")
             except ReplyError as error:
@@ -94,41 +93,37 @@ async def _hangs_up_on_hello(
                     raise
             try:
                 await line.ask("HELLO", 3)
-            except ConnectionResetError:
-                return True
+            except (ConnectionResetError, ReplyError) as error:
+                return isinstance(error, ConnectionResetError)
     return False
 
 
-async def _open(line: Line, url: StoreUrl, address: Address | None, names: HostNames) -> None:
-    loop = asyncio.get_running_loop()
-    if address is None:
-        async with asyncio.timeout(line.timeout_s):
-            await loop.create_unix_connection(lambda: line, url.path)
-    else:
-        tls = _tls_of(url) if url.tls else None
-        transport = await _connect(line, address, names, tls)
-        _detect_dead_peer(transport.get_extra_info("socket"))
-
-
-async def _connect(
-    line: Line, address: Address, names: HostNames, tls: ssl.SSLContext | None
-) -> asyncio.Transport:
-    """Connect to the first IP address of a host that accepts the connection."""
-    host, port = address
+async def _open(
+    url: StoreUrl, address: Address | None, names: HostNames, timeout_s: float, **options: object
+) -> Line:
     errors = []
-    for ip in await names.addresses_of(host):
+    for make in await _routes(url, address, names):
+        line = Line(partial(make, **options), timeout_s)
         try:
-            async with asyncio.timeout(line.timeout_s * (_TLS_ROUND_TRIPS if tls else 1)):
-                transport, _ = await asyncio.get_running_loop().create_connection(
-                    lambda: line, ip, port, ssl=tls, server_hostname=host if tls else None
-                )
-        except ssl.SSLError:
-            raise
+            await line.open(_TLS_ROUND_TRIPS if url.tls else 1)
         except OSError as error:
+            if line.has_reached_server or isinstance(error, ssl.SSLError):
+                raise
             errors.append(error)
         else:
-            return transport
+            return line
     raise errors[-1]
+
+
+async def _routes(url: StoreUrl, address: Address | None, names: HostNames) -> list[MakeConnection]:
+    """Return a way to connect for each IP address of a server, or the one to its Unix socket."""
+    from peerupgrade.adapters.redis.redis_py import TcpConnection, TlsConnection, UnixConnection
+
+    if address is None:
+        return [partial(UnixConnection, path=url.path)]
+    name, port = address
+    kind = partial(TlsConnection, name=name, tls=_tls_of(url)) if url.tls else TcpConnection
+    return [partial(kind, host=ip, port=port) for ip in await names.addresses_of(name)]
 
 
 def _tls_of(url: StoreUrl) -> ssl.SSLContext:
@@ -157,17 +152,3 @@ def _tls_of(url: StoreUrl) -> ssl.SSLContext:
             hint=f"check {names}: PEM files that this user can read, without a passphrase",
         ) from error
     return tls
-
-
-def _detect_dead_peer(connected: socket.socket) -> None:
-    """Make the kernel detect a vanished peer in seconds, instead of minutes or hours."""
-    connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    options = {
-        "TCP_KEEPIDLE": 1,
-        "TCP_KEEPINTVL": 1,
-        "TCP_KEEPCNT": _DEAD_PEER_S - 1,
-        "TCP_USER_TIMEOUT": _DEAD_PEER_S * 1000,  # milliseconds
-    }
-    for name, value in options.items():
-        if hasattr(socket, name):
-            connected.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

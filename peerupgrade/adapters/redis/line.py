@@ -1,11 +1,9 @@
-"""A connection to a Redis or Valkey server.
+"""Shares one connection of redis-py among many commands and subscriptions.
 
-Theory of operation: commands and replies pass directly through an asyncio transport. What client
-libraries do around a command (a pool, a lock, a timeout and a task per write) takes longer than the
-command itself.
-
-Commands are sent immediately, and replies arrive in the order of the commands. After any failure
-the connection is given up, and commands without a reply may or may not have been executed.
+Theory of operation: replies arrive in the order of the commands, so one task reads them all, and
+gives each to the oldest waiting command. Another task writes, because redis-py closes a connection
+whose writer is cancelled, and one impatient caller must not fail the others. After any failure the
+connection is given up, and commands without a reply may or may not have been executed.
 
 A deadline can also pass because this process did not run: its container was frozen or throttled, or
 its event loop was blocked. That says nothing about the server, which therefore gets that time back.
@@ -22,21 +20,20 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from math import inf
-from typing import Any, TypeAlias, cast
-
-from hiredis import Reader, pack_command
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.scripts import Script
 
+if TYPE_CHECKING:
+    from peerupgrade.adapters.redis.redis_py import RedisPyConnection
+
 Arg: TypeAlias = str | bytes | int
 Receive: TypeAlias = Callable[[str], None]
+MakeConnection: TypeAlias = Callable[[Callable[[], None]], "RedisPyConnection"]
 
 _LAST_LOOK_S = 0.01  # long enough for the event loop to read a reply that has already arrived
 _WINDOW_BYTES = 32_768  # with each further round trip, TCP sends twice as much
-
-# The library accepts any tuple, contrary to its annotation.
-_pack = cast("Callable[[Sequence[Arg]], bytes]", pack_command)
 
 
 class Commands(ABC):
@@ -44,7 +41,7 @@ class Commands(ABC):
 
     @abstractmethod
     def begin(self, *command: Arg) -> asyncio.Future[Any]:
-        """Send a Redis command at once, and return a future for its reply."""
+        """Send a Redis command without waiting, and return a future for its reply."""
 
     async def ask(self, *command: Arg) -> Any:
         """Send a command, at most once, and return the reply.
@@ -78,68 +75,109 @@ class Commands(ABC):
 
 
 class _Undecoded(Commands):
-    """Gets replies as bytes from a connection that otherwise decodes them."""
+    """Gets the replies of a connection as bytes."""
 
-    def __init__(self, line: Line, awaited: set[asyncio.Future[Any]]) -> None:
-        self._line, self._awaited = line, awaited
+    def __init__(self, line: Line) -> None:
+        self._line = line
 
     def begin(self, *command: Arg) -> asyncio.Future[Any]:
-        reply = self._line.begin(*command)
-        self._awaited.add(reply)
-        return reply
+        return self._line.begin(*command, decodes=False)
 
 
-class Line(Commands, asyncio.Protocol):
+class Line(Commands):
     """One connection to a Redis or Valkey server. `RedisLink.connect` opens it.
 
     Args:
+        make: Makes the connection of redis-py, given its argument `on_wait`.
         timeout_s: The limit for each reply, after which the connection is given up.
-        binary: Whether replies are bytes instead of text.
 
     Attributes:
         lost: A future that is done once the connection is lost. Its result is the reason.
         received_at_s: When the last data arrived, by the clock of the event loop.
     """
 
-    def __init__(self, timeout_s: float, *, binary: bool = False) -> None:
+    def __init__(self, make: MakeConnection, timeout_s: float) -> None:
         self.timeout_s = timeout_s
-        self._reader = Reader(
-            protocolError=ProtocolError,
-            replyError=ReplyError,
-            encoding=None if binary else "utf-8",
-            errors="replace",  # the caller knows what the text means, and reports it if it is wrong
-        )
-        self._is_binary = binary
-        self._undecoded: set[asyncio.Future[Any]] = set()  # pending replies that must stay bytes
+        self._redis = make(self._note_progress)
         self._loop = asyncio.get_running_loop()
-        self._pending: deque[tuple[float, asyncio.Future[Any]]] = deque()  # with their deadlines
+        # For each command: its deadline, its reply unless that is ignored, whether to decode it.
+        self._pending: deque[tuple[float, asyncio.Future[Any] | None, bool]] = deque()
+        self._unsent: list[bytes] = []
+        self._reader: asyncio.Task[None] | None = None
+        self._writer: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None  # for the first deadline
         self._progress_at_s = -inf  # when a reply, or a part of one, last arrived
         self._extended_at_s = -inf  # deadlines up to this time have been extended once
-        self._ignored = self._loop.create_future()  # stands for the replies to `post`
-        self._ignored.cancel()
-        self._closed = asyncio.Event()
-        self._transport: asyncio.Transport
+        self._has_heard_message = False  # in the data that arrived last
         self._receivers: dict[str, list[Receive]] = {}  # by channel
         self.lost: asyncio.Future[Exception] = self._loop.create_future()
         self.received_at_s = self._loop.time()
 
+    async def open(self, round_trips: int = 1) -> None:
+        """Open the socket, which may take that many round trips, and log in.
+
+        Raises:
+            ReplyError: The server refuses the connection.
+            OSError, ProtocolError: No connection could be made.
+        """
+        opened = self._expect_reply(round_trips, decodes=False)
+        self._reader = self._loop.create_task(self._connect())
+        try:
+            await opened
+        except BaseException:
+            await self.aclose()
+            raise
+
+    async def _connect(self) -> None:
+        try:
+            await self._redis.connect()  # type: ignore[no-untyped-call]
+        except Exception as error:  # noqa: BLE001 - `open` raises it
+            self.lose(self._redis.cause_of(error))
+        else:
+            self._receive(None)
+            self._start_reading()
+
+    @property
+    def has_reached_server(self) -> bool:
+        """True if the socket was opened, even if the login then failed."""
+        return self._progress_at_s > -inf
+
+    def lose(self, reason: Exception) -> None:
+        """Abort the connection, and fail all pending commands with `reason`."""
+        if self.lost.done():
+            return
+        self.lost.set_result(reason)
+        self._redis.abort()
+        for work in (self._reader, self._writer, self._timer):
+            if work is not None:
+                work.cancel()
+        for _, future, _ in self._pending:
+            if future is not None and not future.done():
+                _fail(future, reason)
+        self._pending.clear()
+
+    async def aclose(self) -> None:
+        """Close the connection; commands without a reply fail."""
+        self.lose(ConnectionAbortedError("the connection was closed"))
+        await asyncio.sleep(0)  # the event loop closes the socket in its next iteration
+        if tasks := [task for task in (self._reader, self._writer) if task is not None]:
+            await asyncio.wait(tasks)
+
     # --- commands ---------------------------------------------------------------------------------
 
-    def begin(self, *command: Arg) -> asyncio.Future[Any]:
-        """Send a Redis command at once, and return a future for its reply.
+    def begin(self, *command: Arg, decodes: bool = True) -> asyncio.Future[Any]:
+        """Send a Redis command without waiting, and return a future for its reply.
 
         The caller need not await the future. If the server replies with an error, the future fails
         with `ReplyError`. A lost connection causes `OSError` or `ProtocolError`.
         """
-        packed = _pack(command)
-        self._send(packed)
-        return self._expect_reply(1 + (len(packed) // _WINDOW_BYTES).bit_length())
+        size = self._send(command)
+        return self._expect_reply(1 + (size // _WINDOW_BYTES).bit_length(), decodes=decodes)
 
     @cached_property
     def binary(self) -> Commands:
         """This connection, with replies that are bytes."""
-        return self if self._is_binary else _Undecoded(self, self._undecoded)
+        return _Undecoded(self)
 
     def post(self, *command: Arg) -> None:
         """Send a Redis command and ignore its reply.
@@ -149,25 +187,8 @@ class Line(Commands, asyncio.Protocol):
         Raises:
             OSError, ProtocolError: The connection is lost.
         """
-        self._send(_pack(command))
-        self._pending.append((self._loop.time() + self.timeout_s, self._ignored))
-
-    def begin_all(self, *commands: Sequence[Arg]) -> list[asyncio.Future[Any]]:
-        """Send several Redis commands in one write, and return a future for each reply."""
-        self._send(b"".join(map(_pack, commands)))
-        return [self._expect_reply() for _ in commands]
-
-    def _expect_reply(self, round_trips: int = 1) -> asyncio.Future[Any]:
-        reply = self._loop.create_future()
-        self._pending.append((self._loop.time() + self.timeout_s * round_trips, reply))
-        if self._timer is None:
-            self._check_in(self.timeout_s)
-        return reply
-
-    def _send(self, packed: bytes) -> None:
-        if self.lost.done():
-            raise self.lost.result()
-        self._transport.write(packed)
+        self._send(command)
+        self._pending.append((self._loop.time() + self.timeout_s, None, False))
 
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
         """Subscribe to pub/sub channels, and call `receive` with each of their messages.
@@ -178,7 +199,7 @@ class Line(Commands, asyncio.Protocol):
         """
         for channel in channels:
             self._receivers.setdefault(channel, []).append(receive)
-        for reply in self.begin_all(*((b"SUBSCRIBE", channel) for channel in channels)):
+        for reply in [self.begin(b"SUBSCRIBE", channel) for channel in channels]:
             await reply
 
     def unsubscribe(self, receive: Receive) -> None:
@@ -187,60 +208,97 @@ class Line(Commands, asyncio.Protocol):
             if receive in receivers:
                 receivers.remove(receive)
                 if not receivers and not self.lost.done():
-                    self.begin(b"UNSUBSCRIBE", channel)
+                    self.post(b"UNSUBSCRIBE", channel)
 
-    async def aclose(self) -> None:
-        """Close the connection; commands without a reply fail."""
-        self.lose(ConnectionAbortedError("the connection was closed"))
-        await self._closed.wait()
+    def _send(self, command: Sequence[Arg]) -> int:
+        """Queue a command, and return its size. Those of one loop iteration share a write."""
+        if self.lost.done():
+            raise self.lost.result()
+        packed = b"".join(self._redis.pack_command(*command))
+        self._unsent.append(packed)
+        self._resume()
+        return len(packed)
+
+    def _resume(self) -> None:
+        if self._unsent and (self._writer is None or self._writer.done()):
+            self._writer = self._loop.create_task(self._write())
+        if self._reader is None:
+            self._start_reading()
+
+    async def _write(self) -> None:
+        try:
+            while self._unsent:
+                packed, self._unsent = self._unsent, []
+                await self._redis.send_packed_command(packed, check_health=False)
+        except Exception as error:  # noqa: BLE001 - the pending commands raise it
+            self.lose(self._redis.cause_of(error))
+        except asyncio.CancelledError:  # the library has disconnected, and would connect again
+            self.lose(ConnectionAbortedError("a write was cancelled"))
+            raise
 
     # --- replies ----------------------------------------------------------------------------------
 
-    def _next_reply(self) -> Any:
-        """Return the next reply or message that has arrived completely, or else False."""
-        if not (self._undecoded and self._pending and self._pending[0][1] in self._undecoded):
-            return self._reader.gets()
-        reply = self._reader.gets(False)
-        # A message can overtake the reply, and its beginning may have been decoded already.
-        if isinstance(reply, list) and reply and reply[0] in (b"message", "message"):
-            reply[:] = [
-                part.decode(errors="replace") if isinstance(part, bytes) else part for part in reply
-            ]
-        elif reply is not False:
-            self._undecoded.remove(self._pending[0][1])
-        return reply
+    def _start_reading(self) -> None:
+        self._reader = self._loop.create_task(self._read())
+        self._reader.add_done_callback(self._reading_ended)
 
-    def received(self, reply: Any) -> None:
+    def _reading_ended(self, reader: asyncio.Task[None]) -> None:
+        """Survive a program that cancels all tasks: reading resumes when a command needs it."""
+        self._reader = None
+        if not reader.cancelled() and isinstance(error := reader.exception(), Exception):
+            self.lose(error)  # of a subscriber
+        elif any(future is not None and not future.done() for _, future, _ in self._pending):
+            self._resume()
+
+    async def _read(self) -> None:
+        read = self._redis.read_response
+        while not self.lost.done():
+            try:
+                reply = await read(disconnect_on_error=False, push_request=True)
+            except Exception as error:  # noqa: BLE001 - the pending commands raise it
+                reply = self._redis.cause_of(error)
+                if not isinstance(reply, ReplyError):
+                    self.lose(reply)
+                    return
+            self._receive(reply)
+
+    def _receive(self, reply: Any) -> None:
         """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command."""
         # Kvrocks sends messages as ordinary arrays. No reply to a node begins with that word.
-        if isinstance(reply, list) and reply and reply[0] == "message":
-            _, channel, text = reply
-            for receive in tuple(self._receivers[channel]):
+        if isinstance(reply, list) and reply and reply[0] == b"message":
+            self._has_heard_message = True
+            text = reply[2].decode(errors="replace")
+            for receive in tuple(self._receivers[reply[1].decode()]):
                 receive(text)
             return
-        if not self._pending:  # a server that has too many clients says so at once
-            raise reply if isinstance(reply, ReplyError) else ProtocolError("a reply to nothing")
-        _, future = self._pending.popleft()
-        self._progress_at_s = self.received_at_s
-        if future.done():
-            return  # the caller was cancelled
+        if not self._pending:
+            is_error = isinstance(reply, ReplyError)
+            self.lose(reply if is_error else ProtocolError("a reply to nothing"))
+            return
+        _, future, decodes = self._pending.popleft()
+        self._progress_at_s = self._loop.time()
+        if future is None or future.done():
+            return  # nobody waits for it
         if isinstance(reply, ReplyError):
             _fail(future, reply)
         else:
-            future.set_result(reply)
+            future.set_result(_decoded(reply) if decodes else reply)
 
-    def lose(self, reason: Exception) -> None:
-        """Abort the connection, and fail all pending commands with `reason`."""
-        if self.lost.done():
-            return
-        self.lost.set_result(reason)
-        self._transport.abort()
-        for _, future in self._pending:
-            if not future.done():
-                _fail(future, reason)
-        self._pending.clear()
-        if self._timer is not None:
-            self._timer.cancel()
+    # --- deadlines --------------------------------------------------------------------------------
+
+    def _expect_reply(self, round_trips: int, *, decodes: bool) -> asyncio.Future[Any]:
+        reply = self._loop.create_future()
+        self._pending.append((self._loop.time() + self.timeout_s * round_trips, reply, decodes))
+        if self._timer is None:
+            self._check_in(self.timeout_s)
+        return reply
+
+    def _note_progress(self) -> None:
+        """Note that all data so far has been read. Messages are no sign that a reply will come."""
+        self.received_at_s = self._loop.time()
+        if not self._has_heard_message:
+            self._progress_at_s = self.received_at_s
+        self._has_heard_message = False
 
     def _check_in(self, delay_s: float) -> None:
         due_s = self._loop.time() + delay_s
@@ -266,29 +324,16 @@ class Line(Commands, asyncio.Protocol):
         else:
             self.lose(TimeoutError("no reply in time"))
 
-    # --- asyncio.Protocol -------------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Keep the transport that asyncio provides once the connection is open."""
-        self._transport = cast("asyncio.Transport", transport)
-
-    def data_received(self, data: bytes) -> None:
-        """Parse bytes from the server, and handle every reply that is now complete."""
-        self.received_at_s = self._loop.time()
-        self._reader.feed(data)
-        try:
-            if (reply := self._next_reply()) is False:
-                self._progress_at_s = self.received_at_s
-            while reply is not False:
-                self.received(reply)
-                reply = self._next_reply()
-        except (ProtocolError, ReplyError) as error:
-            self.lose(error)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        """Fail all pending commands, because asyncio reports that the connection has ended."""
-        self._closed.set()
-        self.lose(exc or ConnectionResetError())
+def _decoded(reply: Any) -> Any:
+    """Turn the bytes in a reply into text. The caller knows its meaning, and reports bad text."""
+    if isinstance(reply, bytes):
+        return reply.decode(errors="replace")
+    if isinstance(reply, list):
+        return [_decoded(item) for item in reply]
+    if isinstance(reply, dict):
+        return {_decoded(name): _decoded(item) for name, item in reply.items()}
+    return reply
 
 
 def _fail(reply: asyncio.Future[Any], error: Exception) -> None:

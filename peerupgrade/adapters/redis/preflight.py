@@ -56,7 +56,7 @@ async def preflight(line: Line) -> ServerFacts:
 
     Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
     """
-    about, config = line.begin_all(("INFO",), ("CONFIG", "GET", "appendfsync"))
+    about, config = line.begin("INFO"), line.begin("CONFIG", "GET", "appendfsync")
     info = await read_info(about)
     product = next((name for name in _OTHER_PRODUCTS if f"{name}_version" in info), "redis")
     version = info.get(f"{product}_version", "").removeprefix("df-")

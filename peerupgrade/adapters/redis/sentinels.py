@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
-from typing import NamedTuple, TypeVar
+from dataclasses import replace
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from peerupgrade.adapters.redis.dial import dial
@@ -25,8 +26,6 @@ _LEAVING = ("send_slaveof_noone", "wait_promotion")  # a replica was selected, a
 _LATE_S = 0.2  # after a majority has answered, which may not know of a failover yet
 _RETRY_S = 2.0
 _WRONG_PASSWORD = ("NOAUTH", "WRONGPASS")
-
-L = TypeVar("L", bound=Line)
 
 
 class _Primary(NamedTuple):
@@ -52,10 +51,8 @@ class Sentinels:
         self._url_of, self._names = url_of, names
         self._lines = WeakKeyDictionary[Line, _Primary]()
 
-    async def attach(self, line: L, timeout_s: float) -> L:
-        """Connect `line`, a new Redis connection, to the primary that the Sentinels name.
-
-        Sentinels are the Redis processes that tell which server is the primary. Return `line`.
+    async def connect(self, timeout_s: float) -> Line:
+        """Open a connection to the primary that the Sentinels name.
 
         Raises:
             UnavailableError: There is no usable primary now.
@@ -70,16 +67,13 @@ class Sentinels:
                 f"cannot connect: the Sentinels of {url} are replacing {host_port(address)}",
                 hint="try again in a moment",
             )
-        await dial(
-            line, url, address, self._names, username=url.username, password=url.password, db=url.db
-        )
+        line = await dial(url, address, self._names, timeout_s)
         try:
             replication = await line.ask("INFO", "replication")
         except BaseException:
             await line.aclose()
             raise
-        text = replication.decode() if isinstance(replication, bytes) else replication
-        if "role:master" in text:
+        if "role:master" in replication:
             self._lines[line] = primary
             return line
         await line.aclose()
@@ -191,9 +185,8 @@ class Sentinels:
         Because the epoch is read first, it may be older than the address, but never newer.
         """
         service = self._url_of().service
-        state, address = line.begin_all(
-            ("SENTINEL", "MASTER", service), ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", service)
-        )
+        state = line.begin("SENTINEL", "MASTER", service)
+        address = line.begin("SENTINEL", "GET-MASTER-ADDR-BY-NAME", service)
         known = await state
         host, port = await address
         is_leaving = known.get("failover-state") in _LEAVING
@@ -213,10 +206,9 @@ class Sentinels:
             known += dict.fromkeys([(url.username, url.password), ("", url.password)])
         refusal: ReplyError | None = None
         for username, password in known:
+            login = replace(url, username=username, password=password, db=0)
             try:
-                return await dial(
-                    Line(timeout_s), url, address, self._names, username=username, password=password
-                )
+                return await dial(login, address, self._names, timeout_s)
             except ReplyError as error:
                 if error.code not in _WRONG_PASSWORD:
                     raise

@@ -27,22 +27,21 @@ class Servers:
     """
 
     def __init__(self) -> None:
-        self._clients: dict[tuple[Address | None, float, bool, int], StoreClient] = {}
+        self._clients: dict[tuple[Address | None, float, int], StoreClient] = {}
         self._is_closed = False
         self.own: StoreClient | None = None
 
-    async def client_of(self, link: RedisLink, *, timeout_s: float, binary: bool) -> StoreClient:
+    async def client_of(self, link: RedisLink, *, timeout_s: float) -> StoreClient:
         """Return the pool's client for the Redis server that now holds the key `link.slot_key`.
 
-        `timeout_s` is the client's limit for each reply, and `binary` says whether its replies are
-        bytes instead of text.
+        `timeout_s` is the client's limit for each reply.
 
         Raises:
             UnavailableError: No server can be used now.
             ConfigError: A setting is wrong, for example the password.
         """
         address = await self._find(link)
-        key = (address, timeout_s, binary, crc32(link.slot_key.encode()) % _LANES)
+        key = (address, timeout_s, crc32(link.slot_key.encode()) % _LANES)
         if key not in self._clients:
             to_server = RedisLink(
                 link.access, timeout_s=link.timeout_s, slot_key=link.slot_key, server=address
@@ -50,21 +49,16 @@ class Servers:
             self._clients[key] = StoreClient(
                 to_server,
                 timeout_s=timeout_s,
-                binary=binary,
                 closes_idle=True,
-                spares=partial(self._spares, address, binary=binary),
+                spares=partial(self._spares, address),
             )
             if self._is_closed:  # the pool was closed during the lookup
                 await self._clients[key].aclose()
         return self._clients[key]
 
-    def _spares(self, address: Address | None, *, binary: bool) -> list[StoreClient]:
-        """Return the clients of a server that can stand in; one for text can return bytes, too."""
-        spares = [
-            client
-            for (server, _, is_binary, _), client in self._clients.items()
-            if server == address and (binary or not is_binary)
-        ]
+    def _spares(self, address: Address | None) -> list[StoreClient]:
+        """Return the clients of a server, which can stand in for each other."""
+        spares = [client for (server, *_), client in self._clients.items() if server == address]
         return [*spares, self.own] if address is None and self.own is not None else spares
 
     async def _find(self, link: RedisLink) -> Address | None:
@@ -103,10 +97,9 @@ class PartitionClient(StoreClient):
         link: RedisLink,
         *,
         timeout_s: float,
-        binary: bool = False,
         **_policy: object,
     ) -> None:
-        super().__init__(link, timeout_s=timeout_s, binary=binary)
+        super().__init__(link, timeout_s=timeout_s)
         self._servers = servers
         self._server: StoreClient | None = None
 
@@ -116,9 +109,7 @@ class PartitionClient(StoreClient):
         `doing` describes the request in error messages.
         """
         if self._server is None:
-            self._server = await self._servers.client_of(
-                self._link, timeout_s=self._timeout_s, binary=self._binary
-            )
+            self._server = await self._servers.client_of(self._link, timeout_s=self._timeout_s)
         try:
             return await self._server.begin(doing)
         except PeerUpgradeError:

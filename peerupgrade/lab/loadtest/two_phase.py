@@ -12,18 +12,15 @@ import asyncio
 import os
 import time
 from pathlib import Path
-from typing import Any
-
-from hiredis import PushNotification, pack_command
 
 from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.line import Arg, Line
 from peerupgrade.adapters.redis.url import parse_store_url
 
 _TIMEOUT_S = 30.0
-_PREPARE, _SWITCH = b"prepare".ljust(700), b"switch".ljust(700)  # about as long as a cluster record
+_PREPARE, _SWITCH = "prepare".ljust(700), "switch".ljust(700)  # about as long as a cluster record
 _DONE = b"done"
 _COUNT = b"""
 if redis.call('INCR', KEYS[1]) == tonumber(ARGV[1]) then
@@ -33,36 +30,28 @@ end
 """
 
 
-class _BareNode(Line):
+class _BareNode:
     """A minimal stand-in for a node, which shows how fast a switch of version could be at best.
 
     It only acknowledges the announcement of a switch, writes the order to switch to a file, and
     confirms it. `switched_s` is the monotonic time at which it last switched.
     """
 
-    def __init__(self, reply: bytes, file: Path) -> None:
-        super().__init__(_TIMEOUT_S, binary=True)
-        self._reply = reply
+    def __init__(self, line: Line, reply: tuple[Arg, ...], file: Path) -> None:
+        self.line, self._reply = line, reply
         self.file = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_DSYNC, 0o600)
-        os.write(self.file, _SWITCH)  # later writes need not change the size of the file
+        os.write(self.file, _SWITCH.encode())  # later writes need not change the size of the file
         self.switched_s = 0.0
 
-    def received(self, reply: Any) -> None:
-        """Handle a broadcast from Redis, or pass a reply on to the request that awaits it."""
-        if isinstance(reply, PushNotification) and reply[0] == b"message":
-            self._follow(reply[2])
-        elif self._pending:
-            super().received(reply)
-
-    def _follow(self, message: bytes) -> None:
+    def follow(self, message: str) -> None:
         """Acknowledge a broadcast from the process that leads the comparison nodes' switch.
 
         If the broadcast is the order to switch, first write it to a file and record the time.
         """
         if message == _SWITCH:
-            os.pwrite(self.file, message, 0)
+            os.pwrite(self.file, message.encode(), 0)
             self.switched_s = time.monotonic()
-        self._transport.write(self._reply)
+        self.line.post(*self._reply)
 
 
 class BareNodes:
@@ -92,11 +81,11 @@ class BareNodes:
             client = await self._link.connect()
             sha = await client.ask("SCRIPT", "LOAD", _COUNT)
             await client.aclose()
-            reply = pack_command(("EVALSHA", sha, 1, self._key, self._nodes, self._coordinating))  # type: ignore[arg-type]
-            self._made = [_BareNode(reply, home / str(number)) for number in range(count)]
-            for node in self._made:
-                await self._link.attach(node, _TIMEOUT_S)
-                await node.ask(b"SUBSCRIBE", self._channel)
+            reply = ("EVALSHA", sha, 1, self._key, self._nodes, self._coordinating)
+            for number in range(count):
+                node = _BareNode(await self._link.connect(), reply, home / str(number))
+                self._made.append(node)
+                await node.line.subscribe([self._channel], node.follow)
 
     async def raise_all(self) -> float:
         """Lead all minimal nodes through one switch; return the monotonic time of its start.
@@ -111,7 +100,9 @@ class BareNodes:
         began_s = time.monotonic()
         with redis_errors(self._link.url, "switch the bare nodes"):
             async with asyncio.timeout(_TIMEOUT_S):
-                await self._made[0].ask("PUBLISH", self._coordinating, _DONE)  # the last upgrade
+                await self._made[0].line.ask(
+                    "PUBLISH", self._coordinating, _DONE
+                )  # the last upgrade
                 for message in (_PREPARE, _SWITCH):
                     await self._counted.get()
                     coordinator.begin(b"PUBLISH", self._channel, message)
@@ -124,7 +115,7 @@ class BareNodes:
 
     async def aclose(self) -> None:
         """Close the Redis connections and the files of this process's minimal comparison nodes."""
-        lines = [*self._made, *([self._coordinator] if self._coordinator else [])]
-        await asyncio.gather(*(line.aclose() for line in lines))
+        lines = [self._coordinator, *(node.line for node in self._made)]
+        await asyncio.gather(*(line.aclose() for line in lines if line))
         for node in self._made:
             os.close(node.file)

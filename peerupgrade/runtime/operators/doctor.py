@@ -159,7 +159,7 @@ async def _check_keys(subject: str, line: Line, keys: Keys) -> list[Finding]:
     `subject` names the server in the findings.
     """
     findings = []
-    replies = line.begin_all(*(("TYPE", key) for key in keys.kinds))
+    replies = [line.begin("TYPE", key) for key in keys.kinds]
     for (key, kind), reply in zip(keys.kinds.items(), replies, strict=True):
         stored_type = await reply
         if stored_type not in (kind, "none"):

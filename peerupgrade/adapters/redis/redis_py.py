@@ -1,0 +1,149 @@
+"""Makes the connections of redis-py, and says what peerupgrade does differently from its defaults.
+
+redis-py opens the sockets, logs in, and writes and reads the protocol. Its clients and pools are
+not used, because the store needs another policy than a cache does:
+
+- **A command is sent at most once.** A script that runs twice could undo a later change, and WAIT
+  vouches only for the writes of its own connection. So nothing retries or reconnects unasked.
+- **Connections are few**, because small plans of providers allow few. A pool needs one for each
+  waiting command, and another for pub/sub. `connection.py` shares a single one among them.
+- **A frozen process does not blame the server.** The library's time limits also expire while this
+  process stands still, and while a large reply is arriving. `connection.py` has its own.
+- **Sentinels must agree.** The library believes the first one that answers, which may have been
+  cut off together with the old primary. `sentinels.py` asks all of them.
+- **A URL keeps its meaning.** The library has no URLs for Sentinels, reads a '+' in a password as a
+  space, and trusts all public authorities in addition to `ssl_ca_certs`. So `url.py` reads the
+  options, and `dial.py` chooses the certificates.
+
+Two things need protected names of the library: aborting a socket, and checking a certificate
+against a name that was resolved earlier. `tests/adapters/test_redis_py.py` shows each difference.
+
+Importing redis-py takes a noticeable time, so only `dial.py` imports this module, on demand.
+"""
+
+from __future__ import annotations
+
+import inspect
+import socket
+import ssl
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, ClassVar
+
+from redis import exceptions
+from redis.asyncio import Connection, SSLConnection, UnixDomainSocketConnection
+from redis.asyncio.connection import AbstractConnection, DefaultParser
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+
+from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
+
+_DEAD_PEER_S = 3
+# With these, the kernel detects a vanished peer in seconds, instead of minutes or hours.
+_KEEPALIVE = {
+    getattr(socket, name): value
+    for name, value in (
+        ("TCP_KEEPIDLE", 1),
+        ("TCP_KEEPINTVL", 1),
+        ("TCP_KEEPCNT", _DEAD_PEER_S - 1),
+        ("TCP_USER_TIMEOUT", _DEAD_PEER_S * 1000),  # milliseconds
+    )
+    if hasattr(socket, name)
+}
+_POLICY: Mapping[str, Any] = {
+    "retry": Retry(NoBackoff(), 0),
+    "socket_timeout": None,
+    "socket_connect_timeout": None,
+}
+_HAS_DRIVER_INFO = "driver_info" in inspect.signature(AbstractConnection).parameters
+
+
+class _Parser(DefaultParser):  # type: ignore[misc, valid-type]
+    """The library's parser for hiredis. It calls `on_wait` whenever it needs more bytes."""
+
+    # The library's classes drop the code of an error, and take LOADING for a lost connection.
+    EXCEPTION_CLASSES: ClassVar[dict[str, Any]] = {}
+
+    def __init__(self, on_wait: Callable[[], None], socket_read_size: int) -> None:
+        super().__init__(socket_read_size)
+        self._on_wait = on_wait
+
+    def read_from_socket(self) -> Awaitable[bool]:
+        self._on_wait()
+        reading: Awaitable[bool] = super().read_from_socket()
+        return reading
+
+    async def handle_push_response(self, response: Any) -> Any:
+        return response  # the library would write every heartbeat to the program's debug log
+
+
+class RedisPyConnection(AbstractConnection):
+    """A connection of redis-py without retries and time limits, which can be aborted.
+
+    `on_wait` is called whenever a reply needs more bytes. The other options are the library's.
+    """
+
+    def __init__(self, on_wait: Callable[[], None], **options: Any) -> None:
+        options |= {**_POLICY, "parser_class": partial(_Parser, on_wait)}
+        if _HAS_DRIVER_INFO:  # or each connection would read the library's version from the disk
+            options["driver_info"] = None
+        super().__init__(**options)
+        # Telling the server the library's name would cost every start a round trip.
+        self.lib_name = self.lib_version = self.driver_info = None
+
+    def abort(self) -> None:
+        """Close the socket at once.
+
+        The library would keep it open for a hung server, and then still send the commands that
+        their callers have seen fail.
+        """
+        if self._writer is not None:
+            self._writer.transport.abort()
+            self._close()  # type: ignore[no-untyped-call]
+
+    async def disconnect(self, *args: Any, **kwargs: Any) -> None:
+        """Abort the connection. The library calls this after its own failures."""
+        self.abort()
+        await super().disconnect(*args, **kwargs)
+
+    @staticmethod
+    def cause_of(error: Exception) -> Exception:
+        """Return the `ReplyError`, `OSError` or `ProtocolError` behind an error of the library."""
+        match error:
+            case exceptions.ResponseError():
+                return ReplyError(str(error))
+            case exceptions.TimeoutError():
+                return TimeoutError(str(error))
+            case exceptions.ConnectionError(__context__=OSError() as cause):
+                return cause
+            # uvloop raises RuntimeError for a write to a socket that has just been closed.
+            case exceptions.ConnectionError() | RuntimeError():
+                return ConnectionResetError(str(error))
+            case _:  # a strange answer to the login fails in various ways
+                return ProtocolError(str(error))
+
+
+class UnixConnection(RedisPyConnection, UnixDomainSocketConnection):
+    """A connection to a Unix socket."""
+
+
+class TcpConnection(RedisPyConnection, Connection):
+    """A connection over TCP."""
+
+    def __init__(self, on_wait: Callable[[], None], **options: Any) -> None:
+        super().__init__(
+            on_wait, socket_keepalive=True, socket_keepalive_options=_KEEPALIVE, **options
+        )
+
+
+class TlsConnection(TcpConnection, SSLConnection):
+    """A connection with TLS to an IP address, whose server has a certificate for `name`."""
+
+    def __init__(
+        self, on_wait: Callable[[], None], *, name: str, tls: ssl.SSLContext, **options: Any
+    ) -> None:
+        super().__init__(on_wait, **options)
+        self._name, self.ssl_context.context = name, tls
+
+    def _connection_arguments(self) -> Mapping[str, Any]:
+        return {**super()._connection_arguments(), "server_hostname": self._name}
