@@ -19,8 +19,8 @@ from redis.asyncio import Redis
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Run, percentile
 from benchmarks.rest import commands
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.replies import Admitted

@@ -20,7 +20,7 @@ from redis.asyncio import Redis
 from benchmarks.agents import memory_mib
 from benchmarks.shared_records import read_once, share_records
 from peerupgrade.adapters.ports import Bus, Store
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged

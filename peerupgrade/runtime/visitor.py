@@ -11,9 +11,9 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any
 
-from peerupgrade.adapters.redis.connect import REPLY_MAX_S
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import REPLY_MAX_S
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.api.client import Client
 from peerupgrade.core.model.schemes import LIST, parse_scheme

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from random import Random
 from typing import Any, TypeAlias
 
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.requests import ReleaseHold
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.errors import ConfigError, RefusedError

@@ -10,8 +10,8 @@ import time
 import pytest
 
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.adapters.redis.connect import Access, RedisLink
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError, redis_errors
+from peerupgrade.adapters.redis.link import Access, RedisLink
 from peerupgrade.adapters.redis.preflight import ServerFacts, ServerProblem, preflight, problems
 from peerupgrade.adapters.redis.url import StoreUrl, parse_store_url
 from peerupgrade.errors import ConfigError, UnavailableError

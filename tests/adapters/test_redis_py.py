@@ -19,9 +19,9 @@ import redis
 from redis.asyncio import ConnectionPool, SSLConnection
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.dial import load_redis_py
 from peerupgrade.adapters.redis.errors import ReplyError
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.errors import ConfigError, ServerRefusesError
 from tests.support.authority import own_authority

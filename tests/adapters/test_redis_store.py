@@ -5,7 +5,7 @@ from redis.asyncio import Redis
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis import store as module
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.requests import Init, ReadRecord, ReleaseHold, SetHold

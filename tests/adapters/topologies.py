@@ -9,7 +9,7 @@ import time
 
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.preflight import preflight
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.errors import ConfigError

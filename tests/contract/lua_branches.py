@@ -14,8 +14,8 @@ from importlib import resources
 
 import pytest
 
+from peerupgrade.adapters.redis.connection import Commands
 from peerupgrade.adapters.redis.errors import ReplyError
-from peerupgrade.adapters.redis.line import Commands
 
 FOLDER = resources.files("peerupgrade.adapters.redis") / "lua"
 SOURCES = {path.name: path.read_text("utf-8") for path in FOLDER.iterdir()}

@@ -16,8 +16,8 @@ from msgspec import structs
 
 from peerupgrade.adapters.memory_store import StoreState, execute, execute_lock
 from peerupgrade.adapters.redis.bus import RedisBus
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url

@@ -9,8 +9,8 @@ import time
 import pytest
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, ReleaseLock

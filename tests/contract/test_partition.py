@@ -7,8 +7,8 @@ import pytest_asyncio
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.memory_store import StoreState, execute
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.servers import Servers
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url

@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from peerupgrade import Probing
-from peerupgrade.adapters.redis.connect import Access
+from peerupgrade.adapters.redis.link import Access
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.base.boundary import boundary

@@ -2,8 +2,8 @@
 
 import asyncio
 
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.replies import SnapshotRead

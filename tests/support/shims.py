@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from peerupgrade.adapters.redis.line import Commands
+from peerupgrade.adapters.redis.connection import Commands
 
 # With this variable, the contract tests run on servers that refuse INFO in scripts.
 IS_ANONYMOUS = bool(os.environ.get("TESTS_ANONYMOUS_STORE"))

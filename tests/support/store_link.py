@@ -1,7 +1,7 @@
 """Connections to the store of one cluster."""
 
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import parse_store_url
 
 

@@ -20,9 +20,9 @@ from contextlib import ExitStack
 from typing import TypeAlias
 
 from peerupgrade.adapters.redis.client import StoreClient
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.wire.record_changes import read_broadcast
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
@@ -135,26 +135,26 @@ class RedisBus:
                 receive(message)
 
         with ExitStack() as stack:
-            async with self._client.use("subscribe") as line:
-                stack.callback(line.unsubscribe, receive_text)
-                await line.subscribe(channels, receive_text)
+            async with self._client.use("subscribe") as connection:
+                stack.callback(connection.unsubscribe, receive_text)
+                await connection.subscribe(channels, receive_text)
             if not members:
                 self.failure = None
             receive(Subscribed())
             with redis_errors(self._client.url, "stay subscribed"):
-                await self._watch(line)
+                await self._watch(connection)
 
-    async def _watch(self, line: Line) -> None:
+    async def _watch(self, connection: StoreConnection) -> None:
         """Raise an error once the connection is lost. A silent connection is tested with PING."""
         loop = asyncio.get_running_loop()
-        while not line.lost.done():
-            wait_s = line.received_at_s + self._ping_s - loop.time()
+        while not connection.lost.done():
+            wait_s = connection.received_at_s + self._ping_s - loop.time()
             if wait_s > 0:
-                await asyncio.wait([line.lost], timeout=wait_s)
+                await asyncio.wait([connection.lost], timeout=wait_s)
                 continue
             try:
-                await line.ask(b"PING")
+                await connection.ask(b"PING")
             except ReplyError as error:
                 if error.may_be_elsewhere:  # any other reply is a sign of life
-                    line.lose(error)
-        raise line.lost.result()
+                    connection.lose(error)
+        raise connection.lost.result()

@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from math import inf
 
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connection import Arg, StoreConnection
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError, explained
-from peerupgrade.adapters.redis.line import Arg, Line
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import StoreUrl
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 
@@ -41,7 +41,7 @@ class Shared:
             still get this one.
     """
 
-    line: Line
+    connection: StoreConnection
     client: StoreClient
     opened_s: float
     requests: int = 0
@@ -53,8 +53,8 @@ def _watch_idleness(shared: Shared) -> None:
     """Close a connection as soon as no request has used it for `_IDLE_S`."""
     left_s = _IDLE_S if shared.requests else shared.used_s + _IDLE_S - time.monotonic()
     if left_s <= 0:
-        shared.line.lose(ConnectionAbortedError("the connection was idle"))
-    elif not shared.line.lost.done():
+        shared.connection.lose(ConnectionAbortedError("the connection was idle"))
+    elif not shared.connection.lost.done():
         asyncio.get_running_loop().call_later(left_s, _watch_idleness, shared)
 
 
@@ -70,9 +70,9 @@ class _Use:
         self._client, self._doing = client, doing
         self._shared: Shared
 
-    async def __aenter__(self) -> Line:
+    async def __aenter__(self) -> StoreConnection:
         self._shared = await self._client.begin(self._doing)
-        return self._shared.line
+        return self._shared.connection
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         await self._client.end(self._shared, self._doing, error)
@@ -110,10 +110,10 @@ class StoreClient:
         return self._link.url
 
     @property
-    def open_line(self) -> Line | None:
+    def open_connection(self) -> StoreConnection | None:
         """The open connection to the store, or None if there is none."""
         shared = self._shared
-        return None if shared is None or shared.line.lost.done() else shared.line
+        return None if shared is None or shared.connection.lost.done() else shared.connection
 
     def use(self, doing: str) -> _Use:
         """Borrow the connection for one request, with `async with`.
@@ -128,8 +128,8 @@ class StoreClient:
 
     def post(self, *command: Arg) -> None:
         """Send a command without waiting for its reply. Without an open connection, drop it."""
-        if (line := self.open_line) is not None:
-            line.post(*command)
+        if (connection := self.open_connection) is not None:
+            connection.post(*command)
 
     async def begin(self, doing: str) -> Shared:
         """Return the connection for a request, opening it if necessary.
@@ -138,7 +138,7 @@ class StoreClient:
         error messages, for example "read the history".
         """
         shared = self._shared
-        if shared is None or shared.line.lost.done():
+        if shared is None or shared.connection.lost.done():
             shared = await self._connect_or_borrow(doing)
         shared.requests += 1
         return shared
@@ -189,12 +189,12 @@ class StoreClient:
             return spare
 
     def _spare(self) -> Shared | None:
-        lent = (client._shared for client in self._spares() if client.open_line)  # noqa: SLF001
+        lent = (client._shared for client in self._spares() if client.open_connection)  # noqa: SLF001
         return next(lent, None)
 
     async def _connect(self, doing: str) -> Shared:
-        if self._shared is not None and self._shared.line.lost.done():  # while it was idle
-            await self._drop(self._shared, self._shared.line.lost.result())
+        if self._shared is not None and self._shared.connection.lost.done():  # while it was idle
+            await self._drop(self._shared, self._shared.connection.lost.result())
         if self._is_closed:
             raise UnavailableError(f"cannot {doing}: the connection was closed")
         if self._shared is not None:  # another request has connected in the meantime
@@ -210,8 +210,8 @@ class StoreClient:
         return attempt.result()
 
     async def _open(self) -> Shared:
-        line = await self._link.connect(timeout_s=self._timeout_s)
-        self._shared = Shared(line, self, asyncio.get_running_loop().time())
+        connection = await self._link.connect(timeout_s=self._timeout_s)
+        self._shared = Shared(connection, self, asyncio.get_running_loop().time())
         if self._closes_idle:
             _watch_idleness(self._shared)
         return self._shared
@@ -235,5 +235,5 @@ class StoreClient:
         if self._shared is shared:  # it may already have been replaced
             self._shared = None
         if not shared.requests:
-            shared.line.lose(reason)
-            await shared.line.aclose()
+            shared.connection.lose(reason)
+            await shared.connection.aclose()

@@ -32,8 +32,8 @@ import msgspec
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.redis.client import StoreClient
+from peerupgrade.adapters.redis.connection import Arg, Commands
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Arg, Commands
 from peerupgrade.adapters.redis.preflight import read_info
 from peerupgrade.adapters.redis.receipts import IDENTIFY, RedisReceipts
 from peerupgrade.adapters.redis.replicas import Replicas
@@ -93,11 +93,11 @@ class _StoreClock:
     ahead_ms: int = 0
     asked_at_ms: int = 0
 
-    async def now_ms(self, line: Commands) -> int:
+    async def now_ms(self, connection: Commands) -> int:
         """Return the time of the store, accurate to about one round trip."""
         here_ms = unix_ms()
         if abs(here_ms - self.asked_at_ms) > _CLOCK_VALID_MS:
-            seconds, micros = map(int, await line.ask(b"TIME"))
+            seconds, micros = map(int, await connection.ask(b"TIME"))
             self.ahead_ms = seconds * 1000 + micros // 1000 - here_ms
             self.asked_at_ms = here_ms
         return here_ms + self.ahead_ms
@@ -151,29 +151,31 @@ class RedisData:
             ConfigError: The settings are wrong.
         """
         if isinstance(request, Import):
-            async with self._copier.use("copy records") as line:
-                return await self._import(line.binary, request)
+            async with self._copier.use("copy records") as connection:
+                return await self._import(connection.binary, request)
         is_page = isinstance(request, (Scan, Convert)) or (
             isinstance(request, Fetch) and len(request.keys) > _FIRST_PAGE
         )
         client = self._pages if is_page else self._small
-        async with client.use(type(request).__name__.lower()) as line:
-            return await self._ask(line.binary, request)
+        async with client.use(type(request).__name__.lower()) as connection:
+            return await self._ask(connection.binary, request)
 
     async def _ask(
-        self, line: Commands, request: Write | Fetch | Scan | Remove | Convert
+        self, connection: Commands, request: Write | Fetch | Scan | Remove | Convert
     ) -> DataReply:
         match request:
             case Fetch():
-                return await self._fetch(line, request)
+                return await self._fetch(connection, request)
             case Write():
-                return await self._write(line, request)
+                return await self._write(connection, request)
             case Scan():
-                return await self._scan(line, request)
+                return await self._scan(connection, request)
             case Convert():
-                return await self._convert(line, request)
+                return await self._convert(connection, request)
             case Remove():
-                _, left = await line.run(_REMOVE, self._keys_of(request.collection), *request.keys)
+                _, left = await connection.run(
+                    _REMOVE, self._keys_of(request.collection), *request.keys
+                )
                 return Removed(left)
 
     async def aclose(self) -> None:
@@ -181,27 +183,27 @@ class RedisData:
         for client in (self._copier, self._small, self._pages):
             await client.aclose()
 
-    async def _fetch(self, line: Commands, request: Fetch) -> Fetched:
+    async def _fetch(self, connection: Commands, request: Fetch) -> Fetched:
         name = self._keys_of(request.collection)[_DOCUMENTS]
         if len(request.keys) == 1:
-            raws = [await line.ask(b"HGET", name, request.keys[0])]
+            raws = [await connection.ask(b"HGET", name, request.keys[0])]
         else:
-            raws = await line.ask(b"HMGET", name, *request.keys) if request.keys else []
+            raws = await connection.ask(b"HMGET", name, *request.keys) if request.keys else []
         documents = [None if raw is None else _stored(raw) for raw in raws]
-        live = tuple([await self._unless_expired(line, document) for document in documents])
+        live = tuple([await self._unless_expired(connection, document) for document in documents])
         gone = (
             at for at, document in enumerate(live) if document is None and documents[at] is not None
         )
         return Fetched(live, tuple(gone))
 
     async def _unless_expired(
-        self, line: Commands, document: StoredDocument | None
+        self, connection: Commands, document: StoredDocument | None
     ) -> StoredDocument | None:
         if document is None or not document.expires_at_ms:
             return document
-        return document if await self._clock.now_ms(line) < document.expires_at_ms else None
+        return document if await self._clock.now_ms(connection) < document.expires_at_ms else None
 
-    async def _scan(self, line: Commands, request: Scan) -> Scanned:
+    async def _scan(self, connection: Commands, request: Scan) -> Scanned:
         """Read the next page of the documents of a collection (a named set of shared data).
 
         Return them with the cursor for the following page. The order in which Redis scans a hash
@@ -209,16 +211,16 @@ class RedisData:
         and the scan starts over if that id has changed, for example after a failover.
         """
         name = self._keys_of(request.collection)[_DOCUMENTS]
-        count, process = self._page_of(request), await self._process_of(line)
+        count, process = self._page_of(request), await self._process_of(connection)
         at, _, its_process = request.cursor.partition(_OF)
         if its_process != process:
             at = _START
-        cursor, flat = await line.ask(b"HSCAN", name, at, b"COUNT", count)
+        cursor, flat = await connection.ask(b"HSCAN", name, at, b"COUNT", count)
         self._learn_size(request.collection, flat[1::2])
         documents = []
         for key, raw in zip(flat[::2], flat[1::2], strict=True):
             stored = _stored(raw)
-            document = stored if request.expired else await self._unless_expired(line, stored)
+            document = stored if request.expired else await self._unless_expired(connection, stored)
             if document is not None:
                 documents.append((key.decode(), document))
         following = cursor.decode()
@@ -226,19 +228,19 @@ class RedisData:
             following += _OF + process
         return Scanned(following, tuple(documents))
 
-    async def _process_of(self, line: Commands) -> str:
+    async def _process_of(self, connection: Commands) -> str:
         """Return the `run_id` of the connected Redis server, which changes with each restart."""
-        if line not in self._processes:
-            info = await read_info(line.begin(b"INFO", b"server"))
-            self._processes[line] = info.get("run_id") or _ANY_PROCESS
-        return self._processes[line]
+        if connection not in self._processes:
+            info = await read_info(connection.begin(b"INFO", b"server"))
+            self._processes[connection] = info.get("run_id") or _ANY_PROCESS
+        return self._processes[connection]
 
-    async def _write(self, line: Commands, request: Write) -> DataReply:
+    async def _write(self, connection: Commands, request: Write) -> DataReply:
         if self._receipts.are_issued is None:
-            (identity,) = await line.run(IDENTIFY, [self._keys.record])
+            (identity,) = await connection.run(IDENTIFY, [self._keys.record])
             self._receipts.are_issued = is_anonymous(identity.decode())
         # The server behind an open connection to an anonymous store can change.
-        process = _ANY_PROCESS if self._receipts.are_issued else await self._process_of(line)
+        process = _ANY_PROCESS if self._receipts.are_issued else await self._process_of(connection)
         origin = (*_origin(request.origin), str(request.layout), request.collection, process)
         args: list[Arg] = [" ".join(origin)]
         for change in request.changes:
@@ -248,7 +250,7 @@ class RedisData:
             else:
                 args += (change.key, "", "", 0, expect)
         script = _WRITE_PART if self._is_partition else _WRITE
-        answer = await line.run(script, self._keys_of(request.collection), *args)
+        answer = await connection.run(script, self._keys_of(request.collection), *args)
         match answer:
             case [b"written", *stamps]:
                 return Written(tuple(stamps))
@@ -259,16 +261,16 @@ class RedisData:
             case _:
                 return _refusal(answer)
 
-    async def _import(self, line: Commands, request: Import) -> DataReply:
+    async def _import(self, connection: Commands, request: Import) -> DataReply:
         args: list[Arg] = [request.collection, request.layout]
         for key, document in request.documents:
             stored = document or _MISSING
             args += (key, stored.format, stored.stamp, stored.expires_at_ms, stored.payload)
-        answer = await line.run(_IMPORT, self._keys_of(request.collection), *args)
+        answer = await connection.run(_IMPORT, self._keys_of(request.collection), *args)
         if answer[0] != b"imported":
             return _refusal(answer)
         needed = self._replicas.needed_of(answer[1])
-        return Imported(await self._replicas.confirm(line, needed) >= needed)
+        return Imported(await self._replicas.confirm(connection, needed) >= needed)
 
     def _page_of(self, request: Scan | Convert) -> int:
         return min(request.count, self._page_max.get(request.collection, _FIRST_PAGE))
@@ -285,7 +287,7 @@ class RedisData:
             self._key_names[collection] = tuple(key.encode() for key in keys)
         return self._key_names[collection]
 
-    async def _convert(self, line: Commands, request: Convert) -> DataReply:
+    async def _convert(self, connection: Commands, request: Convert) -> DataReply:
         control = self._keys.control
         if self._is_partition:
             control = (control[0], self._keys.writers, *control[2:])
@@ -305,7 +307,7 @@ class RedisData:
         for result in request.results:
             args += (result.key, result.format, result.stamp, result.payload, result.error)
         script = _CONVERT_PART if self._is_partition else _CONVERT
-        answer = await line.run(script, names, *args)
+        answer = await connection.run(script, names, *args)
         match answer:
             case [b"share", at, then, *flat]:
                 self._learn_size(request.collection, flat[1::2])

@@ -10,9 +10,9 @@ from functools import cache, partial
 
 from packaging.version import Version
 
+from peerupgrade.adapters.redis.connection import MakeConnection, StoreConnection
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.host_names import HostNames
-from peerupgrade.adapters.redis.line import Line, MakeConnection
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError
@@ -49,7 +49,9 @@ def load_redis_py() -> None:
         )
 
 
-async def dial(url: StoreUrl, address: Address | None, names: HostNames, timeout_s: float) -> Line:
+async def dial(
+    url: StoreUrl, address: Address | None, names: HostNames, timeout_s: float
+) -> StoreConnection:
     """Connect to one server, with the credentials and the database of `url`.
 
     `address` is None if the URL names a Unix socket. The time limit applies to each round trip, and
@@ -76,23 +78,23 @@ async def dial(url: StoreUrl, address: Address | None, names: HostNames, timeout
         ) from error
 
 
-async def _hangs_up_on_hello(connect: Callable[..., Awaitable[Line]]) -> bool:
+async def _hangs_up_on_hello(connect: Callable[..., Awaitable[StoreConnection]]) -> bool:
     """Return True if a new connection gets an answer to PING, and is then closed on HELLO.
 
     Raises:
         ReplyError: The server refuses the connection.
     """
     with suppress(OSError, ProtocolError):
-        async with aclosing(await connect(protocol=2)) as line:
+        async with aclosing(await connect(protocol=2)) as connection:
             # A full server says so and hangs up. A write would fail before that is read.
-            await asyncio.wait([line.lost], timeout=_LISTEN_S)
+            await asyncio.wait([connection.lost], timeout=_LISTEN_S)
             try:
-                await line.ask("PING")
+                await connection.ask("PING")
             except ReplyError as error:
                 if error.code != "NOAUTH":
                     raise
             try:
-                await line.ask("HELLO", 3)
+                await connection.ask("HELLO", 3)
             except (ConnectionResetError, ReplyError) as error:
                 return isinstance(error, ConnectionResetError)
     return False
@@ -100,18 +102,18 @@ async def _hangs_up_on_hello(connect: Callable[..., Awaitable[Line]]) -> bool:
 
 async def _open(
     url: StoreUrl, address: Address | None, names: HostNames, timeout_s: float, **options: object
-) -> Line:
+) -> StoreConnection:
     errors = []
     for make in await _routes(url, address, names):
-        line = Line(partial(make, **options), timeout_s)
+        connection = StoreConnection(partial(make, **options), timeout_s)
         try:
-            await line.open(_TLS_ROUND_TRIPS if url.tls else 1)
+            await connection.open(_TLS_ROUND_TRIPS if url.tls else 1)
         except OSError as error:
-            if line.has_reached_server or isinstance(error, ssl.SSLError):
+            if connection.has_reached_server or isinstance(error, ssl.SSLError):
                 raise
             errors.append(error)
         else:
-            return line
+            return connection
     raise errors[-1]
 
 

@@ -7,8 +7,8 @@ import logging
 import msgspec
 
 from peerupgrade.adapters.compat.first_format import convert_store
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.errors import ServerRefusesError
 
@@ -17,7 +17,7 @@ _log = logging.getLogger("peerupgrade")
 _SCRIPT = Script("_clock", "_server", "first_format")
 
 
-async def convert_first_format(line: Line, keys: Keys) -> None:
+async def convert_first_format(connection: StoreConnection, keys: Keys) -> None:
     """Convert a cluster's state in Redis from the format of peerupgrade 0.1.0 to today's.
 
     One script replaces the whole state, so an interruption cannot leave it half converted.
@@ -27,11 +27,11 @@ async def convert_first_format(line: Line, keys: Keys) -> None:
         DataError: A stored value cannot be read.
     """
     names = (keys.record, keys.members, keys.steps, keys.lock, keys.collections)
-    answer = await line.run(_SCRIPT, names, "")
+    answer = await connection.run(_SCRIPT, names, "")
     while answer[0] == "read":  # again, if it has changed meanwhile
         _, digest, *hashes = answer
         contents = (dict(zip(flat[::2], flat[1::2], strict=True)) for flat in hashes)
-        answer = await line.run(
+        answer = await connection.run(
             _SCRIPT, names, digest, msgspec.json.encode(convert_store(*contents))
         )
         if answer[0] == "converted":

@@ -17,8 +17,8 @@ import logging
 from contextlib import suppress
 
 from peerupgrade.adapters.redis.client import StoreClient
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.wire.frames import Frames
@@ -38,7 +38,8 @@ class StoredKey:
 
     def __init__(self, client: StoreClient, cluster: str, frames: Frames) -> None:
         self._client, self._keys, self._frames = client, Keys(cluster), frames
-        self._agreed_on: Line | None = None  # another connection may lead to another server
+        # Another connection may lead to another server.
+        self._agreed_on: StoreConnection | None = None
         self._doubted = asyncio.Event()
         self._has_warned = False
         self._use(Key.new())
@@ -53,7 +54,7 @@ class StoredKey:
         while True:
             self._doubted.clear()
             # The node reconnects by itself, so a store that is down gets no further attempts.
-            if self._client.open_line not in (None, self._agreed_on):
+            if self._client.open_connection not in (None, self._agreed_on):
                 await self.agree()
                 await asyncio.sleep(_PAUSE_S)
             with suppress(TimeoutError):
@@ -65,9 +66,9 @@ class StoredKey:
         names = self._keys.record, self._keys.gossip_key
         receipts = RedisReceipts(self._client.url)
         try:
-            async with self._client.use("read the gossip key") as line:
+            async with self._client.use("read the gossip key") as connection:
                 (text,) = await receipts.run(
-                    line, _SCRIPT, names, self._key.to_text(), writes=False
+                    connection, _SCRIPT, names, self._key.to_text(), writes=False
                 )
             key = Key.from_text(text)
         except PeerUpgradeError as error:
@@ -75,7 +76,7 @@ class StoredKey:
                 _log.warning("The gossip key %s is not available yet: %s", names[1], error)
             self._has_warned = True
             return
-        self._agreed_on, self._has_warned = line, False
+        self._agreed_on, self._has_warned = connection, False
         if key.id != self._key.id:
             _log.info("Gossip uses the key %s from the store.", key.name)
             self._use(key)

@@ -21,10 +21,10 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.preflight import ServerFacts, preflight, silent_losses
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.core.mastership.election import lock_timeout_s
@@ -57,7 +57,7 @@ class _Voter:
     restarted server must wait until then, because it may have forgotten a lock that it had granted.
     """
 
-    line: Line
+    connection: StoreConnection
     votes_at_s: float
 
 
@@ -83,7 +83,7 @@ class RedisLockServer:
         self._channel = self._keys.targets(link.url.db)[0] if is_store else ""
         self._ttl_s = ttl_s
         self._timeout_s = lock_timeout_s(ttl_s)
-        self._connection: asyncio.Task[_Voter] | None = None
+        self._voter: asyncio.Task[_Voter] | None = None
         self._calling = asyncio.Lock()
         self._closing: set[asyncio.Task[None]] = set()
         self.failure: Failed | None = None
@@ -94,7 +94,7 @@ class RedisLockServer:
 
         The reply's `answered` is False if the server did not answer in time.
         """
-        is_first = self._connection is None
+        is_first = self._voter is None
         try:
             async with asyncio.timeout(self._timeout_s), self._calling:
                 reply = await self._call(request)
@@ -119,11 +119,11 @@ class RedisLockServer:
     async def _call(self, request: LockRequest) -> LockReply:
         if self._is_lost():  # for example, because the server closes idle connections
             self._drop()
-        if self._connection is None:
-            self._connection = asyncio.create_task(self._connect())
-            self._connection.add_done_callback(self._forget_failed)
+        if self._voter is None:
+            self._voter = asyncio.create_task(self._connect())
+            self._voter.add_done_callback(self._forget_failed)
         # Shielded, so that connecting continues after this call has timed out.
-        voter = await asyncio.shield(self._connection)
+        voter = await asyncio.shield(self._voter)
         try:
             return await self._ask(voter, request)
         except PeerUpgradeError:
@@ -131,30 +131,30 @@ class RedisLockServer:
             raise
 
     def _is_lost(self) -> bool:
-        connection = self._connection
-        if connection is None or not connection.done():
+        voter = self._voter
+        if voter is None or not voter.done():
             return False
-        has_failed = connection.cancelled() or connection.exception() is not None
-        return has_failed or connection.result().line.lost.done()
+        has_failed = voter.cancelled() or voter.exception() is not None
+        return has_failed or voter.result().connection.lost.done()
 
     async def _connect(self) -> _Voter:
-        line = await self._link.connect()
+        connection = await self._link.connect()
         try:
             with redis_errors(self._link.url, "examine the lock server"):
-                facts = await preflight(line)
+                facts = await preflight(connection)
         except BaseException:
-            await line.aclose()
+            await connection.aclose()
             raise
         for problem in silent_losses(facts):
             _log.warning("%s: %s; %s", self._link.url, problem.text, problem.hint)
         wait_s = _wait_before_voting_s(facts, self._ttl_s)
-        line.timeout_s = self._timeout_s
-        return _Voter(line, asyncio.get_running_loop().time() + wait_s)
+        connection.timeout_s = self._timeout_s
+        return _Voter(connection, asyncio.get_running_loop().time() + wait_s)
 
-    def _forget_failed(self, connection: asyncio.Task[_Voter]) -> None:
-        failed = connection.cancelled() or connection.exception() is not None
-        if failed and self._connection is connection:
-            self._connection = None
+    def _forget_failed(self, voter: asyncio.Task[_Voter]) -> None:
+        failed = voter.cancelled() or voter.exception() is not None
+        if failed and self._voter is voter:
+            self._voter = None
 
     async def _ask(self, voter: _Voter, request: LockRequest) -> LockReply:
         wait_s = voter.votes_at_s - asyncio.get_running_loop().time()
@@ -165,7 +165,7 @@ class RedisLockServer:
         if self._channel and isinstance(request, ExtendLock):
             script = _EXTEND_ON_STORE
         with redis_errors(self._link.url, "ask the lock server"):
-            answer = await voter.line.run(script, keys, *self._arguments(request))
+            answer = await voter.connection.run(script, keys, *self._arguments(request))
         granted, remaining_ms, epoch = answer
         return LockReply(bool(granted), int(remaining_ms), int(epoch))
 
@@ -189,9 +189,9 @@ class RedisLockServer:
 
     def _drop(self) -> None:
         """Forget the connection, and close it in the background."""
-        connection, self._connection = self._connection, None
-        if connection is not None:
-            closing = asyncio.create_task(_close(connection))
+        voter, self._voter = self._voter, None
+        if voter is not None:
+            closing = asyncio.create_task(_close(voter))
             self._closing.add(closing)
             closing.add_done_callback(self._closing.discard)
 
@@ -209,8 +209,8 @@ def _wait_before_voting_s(facts: ServerFacts, ttl_s: float) -> float:
     return max(0.0, ttl_s + _UPTIME_ERROR_S - facts.uptime_s)
 
 
-async def _close(connection: asyncio.Task[_Voter]) -> None:
-    if not connection.done():
-        connection.cancel()
+async def _close(voter: asyncio.Task[_Voter]) -> None:
+    if not voter.done():
+        voter.cancel()
     with suppress(asyncio.CancelledError, PeerUpgradeError):
-        await (await connection).line.aclose()
+        await (await voter).connection.aclose()

@@ -7,8 +7,8 @@ from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Literal
 
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import ReplyError
-from peerupgrade.adapters.redis.line import Line
 
 OLDEST_VERSION = (6, 2)
 # These have versions of their own, and their `redis_version` says little about what they offer.
@@ -51,12 +51,12 @@ class ServerProblem:
     hint: str
 
 
-async def preflight(line: Line) -> ServerFacts:
+async def preflight(connection: StoreConnection) -> ServerFacts:
     """Read a server's version, role and configuration.
 
     Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
     """
-    about, config = line.begin("INFO"), line.begin("CONFIG", "GET", "appendfsync")
+    about, config = connection.begin("INFO"), connection.begin("CONFIG", "GET", "appendfsync")
     info = await read_info(about)
     product = next((name for name in _OTHER_PRODUCTS if f"{name}_version" in info), "redis")
     version = info.get(f"{product}_version", "").removeprefix("df-")

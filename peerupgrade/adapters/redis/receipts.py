@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from peerupgrade.adapters.redis.line import Arg, Line
+from peerupgrade.adapters.redis.connection import Arg, StoreConnection
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.url import StoreUrl
 from peerupgrade.core.model.receipts import Receipt, Receipts
@@ -35,12 +35,17 @@ class RedisReceipts:
         self.are_issued: bool | None = None
 
     async def run(
-        self, line: Line, script: Script, keys: Sequence[str], *args: Arg, writes: bool
+        self,
+        connection: StoreConnection,
+        script: Script,
+        keys: Sequence[str],
+        *args: Arg,
+        writes: bool,
     ) -> list[Any]:
         """Run a script that includes `_receipts.lua`, and return its reply without the receipt."""
         shown = self._receipts.kept
         last = msgspec.json.encode((writes, self._address, shown))
-        answer = await line.run(script, keys, *args, last)
+        answer = await connection.run(script, keys, *args, last)
         if len(answer) > 1:
             answer[1], _, receipt = answer[1].partition(" ")  # it follows the identity
             self.are_issued = bool(receipt)

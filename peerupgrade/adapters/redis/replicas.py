@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 
+from peerupgrade.adapters.redis.connection import Commands
 from peerupgrade.adapters.redis.errors import ReplyError
-from peerupgrade.adapters.redis.line import Commands
 from peerupgrade.errors import ConfigError
 
 _log = logging.getLogger("peerupgrade")
@@ -31,13 +31,13 @@ class Replicas:
         """Return how many replicas must confirm a write, given how many are connected."""
         return self.least or min(1, connected)
 
-    async def confirm(self, line: Commands, needed: int) -> int:
+    async def confirm(self, connection: Commands, needed: int) -> int:
         """Wait for `needed` replicas to get this connection's writes; return how many have them.
 
         A server without WAIT counts as one without replicas, unless `least` demands some.
         """
         try:
-            return int(await line.ask(b"WAIT", needed, self.wait_ms)) if needed else 0
+            return int(await connection.ask(b"WAIT", needed, self.wait_ms)) if needed else 0
         except ReplyError as error:
             if not error.lacks_command:
                 raise

@@ -14,10 +14,10 @@ from dataclasses import replace
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.dial import dial
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError
 from peerupgrade.adapters.redis.host_names import HostNames
-from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.url import Address, StoreUrl, host_port
 from peerupgrade.errors import ConfigError, UnavailableError
 
@@ -49,9 +49,9 @@ class Sentinels:
 
     def __init__(self, url_of: Callable[[], StoreUrl], names: HostNames) -> None:
         self._url_of, self._names = url_of, names
-        self._lines = WeakKeyDictionary[Line, _Primary]()
+        self._connections = WeakKeyDictionary[StoreConnection, _Primary]()
 
-    async def connect(self, timeout_s: float) -> Line:
+    async def connect(self, timeout_s: float) -> StoreConnection:
         """Open a connection to the primary that the Sentinels name.
 
         Raises:
@@ -67,16 +67,16 @@ class Sentinels:
                 f"cannot connect: the Sentinels of {url} are replacing {host_port(address)}",
                 hint="try again in a moment",
             )
-        line = await dial(url, address, self._names, timeout_s)
+        connection = await dial(url, address, self._names, timeout_s)
         try:
-            replication = await line.ask("INFO", "replication")
+            replication = await connection.ask("INFO", "replication")
         except BaseException:
-            await line.aclose()
+            await connection.aclose()
             raise
         if "role:master" in replication:
-            self._lines[line] = primary
-            return line
-        await line.aclose()
+            self._connections[connection] = primary
+            return connection
+        await connection.aclose()
         raise UnavailableError(
             f"cannot connect: {host_port(address)} is not a primary, although the Sentinels of"
             f" {url} say so",
@@ -112,23 +112,23 @@ class Sentinels:
         changed = asyncio.Event()
         while True:
             with suppress(*CONNECTION_ERRORS):
-                async with aclosing(await self._open(address, timeout_s)) as line:
-                    line.lost.add_done_callback(lambda _: changed.set())
-                    await line.subscribe(_NEWS, lambda _: changed.set())
-                    while not line.lost.done():
+                async with aclosing(await self._open(address, timeout_s)) as connection:
+                    connection.lost.add_done_callback(lambda _: changed.set())
+                    await connection.subscribe(_NEWS, lambda _: changed.set())
+                    while not connection.lost.done():
                         changed.clear()
-                        self._learn(await self._ask(line))
+                        self._learn(await self._ask(connection))
                         await changed.wait()
             await asyncio.sleep(_RETRY_S)
 
     def _learn(self, primary: _Primary) -> None:
-        for line, known in tuple(self._lines.items()):
+        for connection, known in tuple(self._connections.items()):
             if primary.address == known.address and primary.is_leaving:
                 text = f"the Sentinels are replacing {host_port(known.address)}"
-                line.lose(ConnectionResetError(text))
+                connection.lose(ConnectionResetError(text))
             elif primary.address != known.address and primary.epoch > known.epoch:
                 text = f"the Sentinels have promoted {host_port(primary.address)}"
-                line.lose(ConnectionResetError(text))
+                connection.lose(ConnectionResetError(text))
 
     async def _find(self, timeout_s: float) -> _Primary:
         """Ask all Redis Sentinels for the primary server, and return the newest one that they name.
@@ -172,10 +172,10 @@ class Sentinels:
         raise errors[0]
 
     async def _ask_at(self, address: Address, timeout_s: float) -> _Primary:
-        async with aclosing(await self._open(address, timeout_s)) as line:
-            return await self._ask(line)
+        async with aclosing(await self._open(address, timeout_s)) as connection:
+            return await self._ask(connection)
 
-    async def _ask(self, line: Line) -> _Primary:
+    async def _ask(self, connection: StoreConnection) -> _Primary:
         """Ask one Redis Sentinel which server is the primary, and whether it is being replaced.
 
         The result includes Sentinel's epoch, a number that grows with each failover. The command
@@ -185,14 +185,14 @@ class Sentinels:
         Because the epoch is read first, it may be older than the address, but never newer.
         """
         service = self._url_of().service
-        state = line.begin("SENTINEL", "MASTER", service)
-        address = line.begin("SENTINEL", "GET-MASTER-ADDR-BY-NAME", service)
+        state = connection.begin("SENTINEL", "MASTER", service)
+        address = connection.begin("SENTINEL", "GET-MASTER-ADDR-BY-NAME", service)
         known = await state
         host, port = await address
         is_leaving = known.get("failover-state") in _LEAVING
         return _Primary(int(known["config-epoch"]), (host, int(port)), is_leaving)
 
-    async def _open(self, address: Address, timeout_s: float) -> Line:
+    async def _open(self, address: Address, timeout_s: float) -> StoreConnection:
         """Connect to a Sentinel, which may have a password of its own, that of the store, or none.
 
         A Sentinel without a password refuses every password, so the possibilities are tried in

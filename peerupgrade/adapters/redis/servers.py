@@ -11,8 +11,8 @@ from binascii import crc32
 from functools import partial
 
 from peerupgrade.adapters.redis.client import Shared, StoreClient
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError, redis_errors
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import Address
 from peerupgrade.errors import PeerUpgradeError
 
@@ -69,9 +69,9 @@ class Servers:
         if link.url.kind != "cluster":
             return None
         for (address, *_), client in tuple(self._clients.items()):
-            if address is not None and (line := client.open_line) is not None:
+            if address is not None and (connection := client.open_connection) is not None:
                 try:  # a question on an open connection is cheaper than new ones to all nodes
-                    return await link.ask_owner(line, address)
+                    return await link.ask_owner(connection, address)
                 except CONNECTION_ERRORS:
                     continue
         with redis_errors(link.url, "connect"):

@@ -23,12 +23,12 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.adapters.redis.client import StoreClient
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.data import RedisData
 from peerupgrade.adapters.redis.errors import MovingError, ReplyError
 from peerupgrade.adapters.redis.first_format import convert_first_format
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.requirements import require_commands
@@ -274,8 +274,8 @@ class RedisStore:
         if isinstance(request, _DURABLE):
             async with self._writing:
                 return await self._call_durably(request)
-        async with self.client.use(_DOING[type(request)]) as line:
-            answer = await self._run(line, request)
+        async with self.client.use(_DOING[type(request)]) as connection:
+            answer = await self._run(connection, request)
         return self._read(*answer)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
@@ -295,8 +295,10 @@ class RedisStore:
             UnavailableError: There was no reply.
             ConfigError: The settings are wrong.
         """
-        async with self._reader.use("read the history") as line:
-            entries = await line.ask(b"XREVRANGE", self._keys.history, b"+", b"-", b"COUNT", count)
+        async with self._reader.use("read the history") as connection:
+            entries = await connection.ask(
+                b"XREVRANGE", self._keys.history, b"+", b"-", b"COUNT", count
+            )
         return [{"id": entry_id, **_map(flat)} for entry_id, flat in entries]
 
     async def read_notes(self, book: str) -> dict[str, str]:
@@ -306,8 +308,8 @@ class RedisStore:
             UnavailableError: There was no reply.
             ConfigError: The settings are wrong.
         """
-        async with self.client.use(f"read the notes {book}") as line:
-            notes: dict[str, str] = await line.ask(b"HGETALL", self._keys.notes(book))
+        async with self.client.use(f"read the notes {book}") as connection:
+            notes: dict[str, str] = await connection.ask(b"HGETALL", self._keys.notes(book))
         return notes
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
@@ -319,18 +321,18 @@ class RedisStore:
         """
         kept = [part for entry in changes.items() if entry[1] for part in entry]
         gone = [key for key, text in changes.items() if not text]
-        async with self.client.use(f"write the notes {book}") as line:
+        async with self.client.use(f"write the notes {book}") as connection:
             if kept:
-                await line.ask(b"HSET", self._keys.notes(book), *kept)
+                await connection.ask(b"HSET", self._keys.notes(book), *kept)
             if gone:
-                await line.ask(b"HDEL", self._keys.notes(book), *gone)
+                await connection.ask(b"HDEL", self._keys.notes(book), *gone)
 
     async def refusal(self) -> Failed | None:
         """Return why the store refuses writes now; None if it accepts them."""
         try:
-            async with self.client.use("write") as line:
+            async with self.client.use("write") as connection:
                 # This changes nothing, but is refused whenever other writes are.
-                await line.ask(b"SETRANGE", self._keys.probe, 0, b"")
+                await connection.ask(b"SETRANGE", self._keys.probe, 0, b"")
         except PeerUpgradeError as error:
             return Failed.from_error(error)
         return None
@@ -343,7 +345,7 @@ class RedisStore:
         await self._data.aclose()
 
     async def _run(
-        self, line: Line, request: Request
+        self, connection: StoreConnection, request: Request
     ) -> tuple[Sequence[Any], ClusterRecord | None]:
         """Run a request's Lua script; return its raw answer and our copy of the cluster's state.
 
@@ -370,16 +372,16 @@ class RedisStore:
         args = (*self._targets, ask, mark)
         writes = not isinstance(request, ControlRead)
         try:
-            answer = await self.receipts.run(line, script, names, *args, writes=writes)
+            answer = await self.receipts.run(connection, script, names, *args, writes=writes)
         except ReplyError as error:
             if error.lacks_command:
-                await require_commands(line, self.client.url, keys)
+                await require_commands(connection, self.client.url, keys)
             raise
         if answer == ["first_format"]:
             if not self._converts:
                 raise DataError("an older release has stored the cluster", hint="start a node")
-            await convert_first_format(line, keys)
-            answer = await self.receipts.run(line, script, names, *args, writes=writes)
+            await convert_first_format(connection, keys)
+            answer = await self.receipts.run(connection, script, names, *args, writes=writes)
         return answer, known
 
     def _read(self, raw: Sequence[Any], known: ClusterRecord | None) -> Reply:
@@ -416,10 +418,10 @@ class RedisStore:
         return dict(zip(stored[::2], map(self._members.__getitem__, texts), strict=True))
 
     async def _call_durably(self, request: Request) -> Reply:
-        async with self._writer.use(_DOING[type(request)]) as line:
-            raw, known = await self._run(line, request)
+        async with self._writer.use(_DOING[type(request)]) as connection:
+            raw, known = await self._run(connection, request)
             needed = self._replicas.needed_of(int(raw[2])) if raw[0] in _WRITTEN else 0
-            confirmed = await self._replicas.confirm(line, needed)
+            confirmed = await self._replicas.confirm(connection, needed)
         reply = self._read(raw, known)
         if confirmed >= needed or not isinstance(reply, Done | Claimed):
             return reply

@@ -17,10 +17,10 @@ from secrets import randbits, token_hex
 from typing import Any
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys, slot_of
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.locks import AcquireLock
@@ -106,7 +106,7 @@ class StorePlace:
         return RedisLink(url, timeout_s=_TIMEOUT_S, slot_key=slot_key)
 
     @asynccontextmanager
-    async def line(self, doing: str = "measure the store") -> AsyncIterator[Line]:
+    async def connection(self, doing: str = "measure the store") -> AsyncIterator[StoreConnection]:
         """Open a connection to the Redis server that has the keys of the test's clusters.
 
         `doing` describes the purpose in error messages.
@@ -115,9 +115,9 @@ class StorePlace:
             UnavailableError, ConfigError: The server does not answer, or refuses the connection.
         """
         link = self._link()
-        async with aclosing(await link.connect()) as line:
+        async with aclosing(await link.connect()) as connection:
             with redis_errors(link.url, doing):
-                yield line
+                yield connection
 
     async def check_writes(self) -> None:
         """Check that the store accepts writes, with an empty write that changes nothing.
@@ -125,8 +125,8 @@ class StorePlace:
         Raises:
             UnavailableError, ConfigError: The store refuses writes.
         """
-        async with self.line("write to the store") as line:
-            await line.ask("SETRANGE", Keys(self.mark).probe, 0, "")
+        async with self.connection("write to the store") as connection:
+            await connection.ask("SETRANGE", Keys(self.mark).probe, 0, "")
 
     async def no_master_s(self, lock_ttl_s: float) -> float:
         """Return the seconds until a master can be elected; 0 unless the store has just started.
@@ -145,18 +145,18 @@ class StorePlace:
     async def round_trip_s(self) -> float:
         """Measure the median round-trip time of a PING to the store, in seconds."""
         took_s = []
-        async with self.line() as line:
+        async with self.connection() as connection:
             for _ in range(_PINGS):
                 began_s = time.perf_counter()
-                await line.ask("PING")
+                await connection.ask("PING")
                 took_s.append(time.perf_counter() - began_s)
         return statistics.median(took_s)
 
     async def facts(self) -> StoreFacts:
         """Read the store's current connections, memory and CPU time."""
-        async with self.line() as line:
+        async with self.connection() as connection:
             text = "".join(
-                [await line.ask("INFO", section) for section in ("clients", "memory", "cpu")]
+                [await connection.ask("INFO", section) for section in ("clients", "memory", "cpu")]
             )
         info = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
         return StoreFacts(
@@ -169,8 +169,8 @@ class StorePlace:
 
     async def sent_bytes(self) -> int:
         """Return how many bytes the store's server has sent since it was started."""
-        async with self.line() as line:
-            text: str = await line.ask("INFO", "stats")
+        async with self.connection() as connection:
+            text: str = await connection.ask("INFO", "stats")
         return int(text.partition("total_net_output_bytes:")[2].split()[0])
 
     async def clean(self) -> None:
@@ -178,11 +178,13 @@ class StorePlace:
         pattern = f"pu:{{{self.mark}*"
         cursor = "0"
         try:
-            async with self.line("delete the keys of the test") as line:
+            async with self.connection("delete the keys of the test") as connection:
                 while True:
-                    cursor, keys = await line.ask("SCAN", cursor, "MATCH", pattern, "COUNT", 1000)
+                    cursor, keys = await connection.ask(
+                        "SCAN", cursor, "MATCH", pattern, "COUNT", 1000
+                    )
                     if keys:
-                        await line.ask("UNLINK", *keys)
+                        await connection.ask("UNLINK", *keys)
                     if cursor == "0":
                         return
         except PeerUpgradeError as error:

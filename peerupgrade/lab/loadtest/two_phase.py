@@ -13,10 +13,10 @@ import os
 import time
 from pathlib import Path
 
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connection import Arg, StoreConnection
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Arg, Line
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import parse_store_url
 
 _TIMEOUT_S = 30.0
@@ -37,8 +37,8 @@ class _BareNode:
     confirms it. `switched_s` is the monotonic time at which it last switched.
     """
 
-    def __init__(self, line: Line, reply: tuple[Arg, ...], file: Path) -> None:
-        self.line, self._reply = line, reply
+    def __init__(self, connection: StoreConnection, reply: tuple[Arg, ...], file: Path) -> None:
+        self.connection, self._reply = connection, reply
         self.file = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_DSYNC, 0o600)
         os.write(self.file, _SWITCH.encode())  # later writes need not change the size of the file
         self.switched_s = 0.0
@@ -51,7 +51,7 @@ class _BareNode:
         if message == _SWITCH:
             os.pwrite(self.file, message.encode(), 0)
             self.switched_s = time.monotonic()
-        self.line.post(*self._reply)
+        self.connection.post(*self._reply)
 
 
 class BareNodes:
@@ -71,7 +71,7 @@ class BareNodes:
         self._coordinating = f"{self._channel}-coordinator"
         self._nodes = nodes
         self._made: list[_BareNode] = []
-        self._coordinator: Line | None = None
+        self._coordinator: StoreConnection | None = None
         self._counted: asyncio.Queue[str] = asyncio.Queue()  # one message when all have replied
 
     async def start(self, count: int, home: Path) -> None:
@@ -85,7 +85,7 @@ class BareNodes:
             for number in range(count):
                 node = _BareNode(await self._link.connect(), reply, home / str(number))
                 self._made.append(node)
-                await node.line.subscribe([self._channel], node.follow)
+                await node.connection.subscribe([self._channel], node.follow)
 
     async def raise_all(self) -> float:
         """Lead all minimal nodes through one switch; return the monotonic time of its start.
@@ -100,7 +100,7 @@ class BareNodes:
         began_s = time.monotonic()
         with redis_errors(self._link.url, "switch the bare nodes"):
             async with asyncio.timeout(_TIMEOUT_S):
-                await self._made[0].line.ask(
+                await self._made[0].connection.ask(
                     "PUBLISH", self._coordinating, _DONE
                 )  # the last upgrade
                 for message in (_PREPARE, _SWITCH):
@@ -115,7 +115,7 @@ class BareNodes:
 
     async def aclose(self) -> None:
         """Close the Redis connections and the files of this process's minimal comparison nodes."""
-        lines = [self._coordinator, *(node.line for node in self._made)]
-        await asyncio.gather(*(line.aclose() for line in lines if line))
+        connections = [self._coordinator, *(node.connection for node in self._made)]
+        await asyncio.gather(*(connection.aclose() for connection in connections if connection))
         for node in self._made:
             os.close(node.file)

@@ -23,7 +23,7 @@ from typing import Any
 
 from peerupgrade.adapters.ports import Bus, Disk, Store
 from peerupgrade.adapters.redis.bus import ReadBroadcast, RedisBus
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, RecordChanged
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Admitted, Claimed, Done, Failed, Reply

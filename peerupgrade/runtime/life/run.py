@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.posix import require_posix
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import (

@@ -20,7 +20,7 @@ from peerupgrade.adapters.clock import BoottimeClock, unix_ms
 from peerupgrade.adapters.memory import MemoryCluster, MemoryDisk
 from peerupgrade.adapters.memory_store import execute
 from peerupgrade.adapters.memory_store.state import KnownWriter, StoreState
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.threads import ThreadPerCall, result_of, unpatched
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.membership.knowledge import NodeState

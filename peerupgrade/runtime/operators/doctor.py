@@ -10,10 +10,10 @@ from contextlib import aclosing
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.ports import Store
-from peerupgrade.adapters.redis.connect import REPLY_MAX_S, RedisLink
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys, partition_names
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.link import REPLY_MAX_S, RedisLink
 from peerupgrade.adapters.redis.preflight import preflight, problems
 from peerupgrade.adapters.redis.url import host_port
 from peerupgrade.api.node_view import Finding
@@ -74,8 +74,8 @@ async def _check_connections(link: RedisLink, members: int) -> list[Finding]:
     """
     try:
         with redis_errors(link.url, "examine it"):
-            async with aclosing(await link.connect()) as line:
-                limit = (await preflight(line)).connections_max
+            async with aclosing(await link.connect()) as connection:
+                limit = (await preflight(connection)).connections_max
     except PeerUpgradeError as error:
         return [Finding("error", "store", error.message, error.hint)]
     needed = 2 * members + 1  # the master has a third one
@@ -93,10 +93,10 @@ async def _check_distance(link: RedisLink, keys: Keys, lock_ttl_s: float) -> lis
     took_s = []
     try:
         with redis_errors(link.url, "examine it"):
-            async with aclosing(await link.connect(timeout_s=REPLY_MAX_S)) as line:
+            async with aclosing(await link.connect(timeout_s=REPLY_MAX_S)) as connection:
                 for _ in range(_SAMPLES):
                     began_s = time.monotonic()
-                    left_s = await line.ask("PTTL", keys.lock) / 1000
+                    left_s = await connection.ask("PTTL", keys.lock) / 1000
                     took_s.append(time.monotonic() - began_s)
     except PeerUpgradeError:
         return []  # the check of the server has reported it
@@ -137,29 +137,29 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
     findings: list[Finding] = []
     try:
         with redis_errors(link.url, "examine it"):
-            async with aclosing(await link.connect()) as line:
-                facts = await preflight(line)
+            async with aclosing(await link.connect()) as connection:
+                facts = await preflight(connection)
                 version = ".".join(str(number) for number in facts.version)
                 server = f"{facts.product} {version}" if version else "a server"
                 text = f"{server} answers at {link.url.redacted}"
                 findings.append(Finding("ok", subject, text))
                 findings += [Finding(p.level, subject, p.text, p.hint) for p in problems(facts)]
-                findings += await _check_keys(subject, line, keys)
+                findings += await _check_keys(subject, connection, keys)
                 if facts.role == "primary":
                     with redis_errors(link.url, "write a key"):
-                        findings += await _check_write(subject, line, keys)
+                        findings += await _check_write(subject, connection, keys)
     except PeerUpgradeError as error:
         findings.append(Finding("error", subject, error.message, error.hint))
     return findings
 
 
-async def _check_keys(subject: str, line: Line, keys: Keys) -> list[Finding]:
+async def _check_keys(subject: str, connection: StoreConnection, keys: Keys) -> list[Finding]:
     """Report keys of this cluster that have the wrong Redis type, as another program wrote them.
 
     `subject` names the server in the findings.
     """
     findings = []
-    replies = [line.begin("TYPE", key) for key in keys.kinds]
+    replies = [connection.begin("TYPE", key) for key in keys.kinds]
     for (key, kind), reply in zip(keys.kinds.items(), replies, strict=True):
         stored_type = await reply
         if stored_type not in (kind, "none"):
@@ -169,16 +169,16 @@ async def _check_keys(subject: str, line: Line, keys: Keys) -> list[Finding]:
     return findings
 
 
-async def _check_write(subject: str, line: Line, keys: Keys) -> list[Finding]:
+async def _check_write(subject: str, connection: StoreConnection, keys: Keys) -> list[Finding]:
     """Test that a server accepts writes: write a key, read it back, and remove it.
 
     Return no findings if that works. `subject` names the server in a finding.
     """
     value = secrets.token_hex(8)
     key = f"{keys.probe}:{value}"  # another check may run at the same time
-    await line.ask("SET", key, value, "PX", _PROBE_MS)
-    read_back = await line.ask("GET", key)
-    await line.ask("DEL", key)
+    await connection.ask("SET", key, value, "PX", _PROBE_MS)
+    read_back = await connection.ask("GET", key)
+    await connection.ask("DEL", key)
     if read_back == value:
         return []
     text = f"a key that was just written reads {read_back!r}"

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.ports import Traffic
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.base.telemetry.measurements import Measurements

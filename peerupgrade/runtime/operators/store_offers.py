@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from contextlib import aclosing
 
-from peerupgrade.adapters.redis.connect import RedisLink
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.adapters.redis.line import Line
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.receipts import IDENTIFY
 from peerupgrade.adapters.redis.requirements import require_commands
 from peerupgrade.api.node_view import Finding
@@ -35,18 +35,18 @@ async def check_offers(link: RedisLink, keys: Keys) -> list[Finding]:
     """Report the commands that the store lacks, and how its lost writes are noticed."""
     try:
         with redis_errors(link.url, "examine it"):
-            async with aclosing(await link.connect()) as line:
-                await require_commands(line, link.url, keys)
-                (identity,) = await line.run(IDENTIFY, [keys.record])
+            async with aclosing(await link.connect()) as connection:
+                await require_commands(connection, link.url, keys)
+                (identity,) = await connection.run(IDENTIFY, [keys.record])
                 mode = _ANONYMOUS if is_anonymous(identity) else _IDENTIFIED
-                return [mode, _NO_WAIT] if await _lacks_wait(line) else [mode]
+                return [mode, _NO_WAIT] if await _lacks_wait(connection) else [mode]
     except PeerUpgradeError as error:
         return [Finding("error", "store", error.message, error.hint)]
 
 
-async def _lacks_wait(line: Line) -> bool:
+async def _lacks_wait(connection: StoreConnection) -> bool:
     try:
-        await line.ask("WAIT", 0, 1)
+        await connection.ask("WAIT", 0, 1)
     except ReplyError as error:
         return error.lacks_command
     return False

@@ -18,8 +18,8 @@ from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, rea
 from peerupgrade.adapters.gossip import gossip_link
 from peerupgrade.adapters.ports import Disk
 from peerupgrade.adapters.redis.bus import RedisBus
-from peerupgrade.adapters.redis.connect import REPLY_MAX_S, REPLY_MIN_S, Access, RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import REPLY_MAX_S, REPLY_MIN_S, Access, RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.partitions import PartitionedStore
 from peerupgrade.adapters.redis.servers import Servers

@@ -27,8 +27,8 @@ from redis.asyncio import Redis
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.processes import die_with_parent
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.keys import Keys
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.requests import ReadSnapshot, Scan

@@ -14,10 +14,10 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.dial import dial, load_redis_py
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.host_names import HostNames
-from peerupgrade.adapters.redis.line import Line
 from peerupgrade.adapters.redis.sentinels import Sentinels
 from peerupgrade.adapters.redis.url import Address, StoreUrl, parse_store_url
 from peerupgrade.base.boundary import boundary
@@ -104,7 +104,7 @@ class RedisLink:
         """URL of the store."""
         return self.access.url
 
-    async def connect(self, *, timeout_s: float | None = None) -> Line:
+    async def connect(self, *, timeout_s: float | None = None) -> StoreConnection:
         """Open a new connection to the primary server.
 
         Args:
@@ -122,7 +122,7 @@ class RedisLink:
                 raise
             return await self._connect(limit_s)
 
-    async def _connect(self, timeout_s: float) -> Line:
+    async def _connect(self, timeout_s: float) -> StoreConnection:
         url = self.url
         with redis_errors(url, "connect"):
             if url.kind == "sentinel":
@@ -165,9 +165,11 @@ class RedisLink:
         """Follow a Redis Cluster's redirections to the server that holds this link's key."""
         for _ in range(_REDIRECTIONS_MAX):
             with redis_errors(self.url.at(address), "connect"):
-                line = await dial(replace(self.url, db=0), address, self.access.names, timeout_s)
-            async with contextlib.aclosing(line):
-                owner = await self.ask_owner(line, address)
+                connection = await dial(
+                    replace(self.url, db=0), address, self.access.names, timeout_s
+                )
+            async with contextlib.aclosing(connection):
+                owner = await self.ask_owner(connection, address)
             if owner == address:
                 return address
             address = owner
@@ -176,18 +178,17 @@ class RedisLink:
             hint="try again; if it persists, compare their CLUSTER NODES",
         )
 
-    async def ask_owner(self, line: Line, address: Address) -> Address:
+    async def ask_owner(self, connection: StoreConnection, address: Address) -> Address:
         """Ask the Redis Cluster server at `address` which server holds this link's key.
 
-        `line` is an open connection to that server. Return the address of the key's server, which
-        may be `address` itself.
+        `connection` leads to that server. The result may be `address` itself.
 
         Raises:
             ReplyError: The server replied with an error other than a redirection.
             OSError, ProtocolError: The connection is lost.
         """
         try:
-            await line.ask("EXISTS", self.slot_key)
+            await connection.ask("EXISTS", self.slot_key)
         except ReplyError as error:
             if error.code != "MOVED":
                 raise

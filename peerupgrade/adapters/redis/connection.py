@@ -77,14 +77,14 @@ class Commands(ABC):
 class _Undecoded(Commands):
     """Gets the replies of a connection as bytes."""
 
-    def __init__(self, line: Line) -> None:
-        self._line = line
+    def __init__(self, connection: StoreConnection) -> None:
+        self._connection = connection
 
     def begin(self, *command: Arg) -> asyncio.Future[Any]:
-        return self._line.begin(*command, decodes=False)
+        return self._connection.begin(*command, decodes=False)
 
 
-class Line(Commands):
+class StoreConnection(Commands):
     """One connection to a Redis or Valkey server. `RedisLink.connect` opens it.
 
     Args:

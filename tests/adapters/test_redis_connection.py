@@ -10,8 +10,8 @@ import pytest_asyncio
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.client import StoreClient
-from peerupgrade.adapters.redis.connect import RedisLink
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
+from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.errors import UnavailableError
 from tests.support.server import answering, greet
@@ -30,30 +30,32 @@ async def server(tmp_path):
 
 
 @asynccontextmanager
-async def line_to(url, timeout_s=5.0, **options):
-    async with aclosing(await link_to(url).connect(timeout_s=timeout_s, **options)) as line:
-        yield line
+async def connection_to(url, timeout_s=5.0, **options):
+    async with aclosing(await link_to(url).connect(timeout_s=timeout_s, **options)) as connection:
+        yield connection
 
 
 async def test_each_gets_its_own_answer(server):
-    async with line_to(server.url) as line:
-        asked = [line.ask("ECHO", str(number)) for number in range(500)]
+    async with connection_to(server.url) as connection:
+        asked = [connection.ask("ECHO", str(number)) for number in range(500)]
         assert await asyncio.gather(*asked) == [str(number) for number in range(500)]
 
 
 async def test_an_answer_that_comes_in_pieces(server):
-    async with line_to(server.url) as line:
+    async with connection_to(server.url) as connection:
         large = bytes(range(256)) * 20_000
-        assert await asyncio.gather(line.binary.ask("ECHO", large), line.ask("PING")) == [
+        assert await asyncio.gather(
+            connection.binary.ask("ECHO", large), connection.ask("PING")
+        ) == [
             large,
             "PONG",
         ]
 
 
 async def test_an_error_reaches_only_its_caller(server):
-    async with line_to(server.url) as line:
+    async with connection_to(server.url) as connection:
         answers = await asyncio.gather(
-            line.ask("ECHO", "1"), line.ask("NONSENSE"), line.ask("ECHO", "2"),
+            connection.ask("ECHO", "1"), connection.ask("NONSENSE"), connection.ask("ECHO", "2"),
             return_exceptions=True,
         )  # fmt: skip
         assert (answers[0], answers[2]) == ("1", "2")
@@ -61,50 +63,50 @@ async def test_an_error_reaches_only_its_caller(server):
 
 
 async def test_the_answer_to_a_cancelled_request_is_dropped(server):
-    async with line_to(server.url) as line:
-        gone = asyncio.create_task(line.ask("ECHO", "gone"))
+    async with connection_to(server.url) as connection:
+        gone = asyncio.create_task(connection.ask("ECHO", "gone"))
         await asyncio.sleep(0)
         gone.cancel()
-        assert await line.ask("ECHO", "here") == "here"
+        assert await connection.ask("ECHO", "here") == "here"
         assert gone.cancelled()
 
 
 async def test_the_answer_to_a_posted_command_reaches_nobody(server):
-    async with line_to(server.url) as line:
-        line.post("SET", "k", "posted")
-        line.post("NONSENSE")
-        assert await line.ask("GET", "k") == "posted"
-        line.post("PING")  # and it is still pending when the line is closed
+    async with connection_to(server.url) as connection:
+        connection.post("SET", "k", "posted")
+        connection.post("NONSENSE")
+        assert await connection.ask("GET", "k") == "posted"
+        connection.post("PING")  # and it is still pending when the connection is closed
 
 
 async def test_invalid_utf8_is_no_error(server):
-    async with line_to(server.url) as line:
-        assert await line.ask("ECHO", b"\xff!") == "\ufffd!"
-        assert await line.ask("PING") == "PONG"
+    async with connection_to(server.url) as connection:
+        assert await connection.ask("ECHO", b"\xff!") == "\ufffd!"
+        assert await connection.ask("PING") == "PONG"
 
 
 async def test_a_time_out_fails_all_pending_requests(server):
-    async with line_to(server.url, timeout_s=1.0) as line:
-        await line.ask("PING")
+    async with connection_to(server.url, timeout_s=1.0) as connection:
+        await connection.ask("PING")
         os.kill(server.pid, signal.SIGSTOP)
         try:
             answers = await asyncio.gather(
-                line.ask("ECHO", "1"), line.ask("ECHO", "2"), return_exceptions=True
+                connection.ask("ECHO", "1"), connection.ask("ECHO", "2"), return_exceptions=True
             )
         finally:
             os.kill(server.pid, signal.SIGCONT)
         assert [type(one) for one in answers] == [TimeoutError] * 2
         with pytest.raises(TimeoutError):
-            await line.ask("PING")
+            await connection.ask("PING")
 
 
 async def test_regular_answers_keep_the_connection(server):
-    async with line_to(server.url, timeout_s=1.0) as line:
+    async with connection_to(server.url, timeout_s=1.0) as connection:
         for _ in range(8):
             await asyncio.sleep(0.15)
-            assert await line.ask("PING") == "PONG"
+            assert await connection.ask("PING") == "PONG"
         await asyncio.sleep(1.2)  # nothing is under way: nothing is due
-        assert await line.ask("PING") == "PONG"
+        assert await connection.ask("PING") == "PONG"
 
 
 @pytest.mark.parametrize("said", [b"+nobody asked\r\n", b"?\r\n"])
@@ -115,43 +117,43 @@ async def test_an_invalid_answer_closes_the_connection(said):
             if command.strip().upper() == b"ECHO":
                 writer.write(b"+1\r\n" + said if said.startswith(b"+") else said)
 
-    async with answering(talk) as port, line_to(f"redis://127.0.0.1:{port}") as line:
+    async with answering(talk) as port, connection_to(f"redis://127.0.0.1:{port}") as connection:
         if said.startswith(b"+"):
-            assert await line.ask("ECHO", "1") == "1"
+            assert await connection.ask("ECHO", "1") == "1"
         with pytest.raises(ProtocolError):
-            await line.ask("ECHO", "2")
+            await connection.ask("ECHO", "2")
 
 
 async def test_a_connection_that_broke_while_idle_fails_no_request(server):
     store = StoreClient(link_to(server.url), timeout_s=2.0)
-    async with line_to(server.url) as other:
-        async with store.use("ask") as line:
-            number = await line.ask("CLIENT", "ID")
+    async with connection_to(server.url) as other:
+        async with store.use("ask") as connection:
+            number = await connection.ask("CLIENT", "ID")
         await other.ask("CLIENT", "KILL", "ID", number)
-        await asyncio.wait_for(line.lost, 120)
-        async with store.use("ask") as line:
-            assert await line.ask("PING") == "PONG"
+        await asyncio.wait_for(connection.lost, 120)
+        async with store.use("ask") as connection:
+            assert await connection.ask("PING") == "PONG"
     await store.aclose()
 
 
 async def test_nothing_can_be_sent_on_a_lost_connection(server):
-    async with line_to(server.url) as line:
-        line.lose(ConnectionResetError("it broke"))
+    async with connection_to(server.url) as connection:
+        connection.lose(ConnectionResetError("it broke"))
         with pytest.raises(ConnectionResetError, match="it broke"):
-            await line.ask("PING")
+            await connection.ask("PING")
 
 
 async def test_a_connection_that_breaks_fails_its_request(server):
     store = StoreClient(link_to(server.url), timeout_s=2.0)
 
     async def killed(other):
-        async with store.use("ask") as line:
-            number = await line.ask("CLIENT", "ID")
-            waits = asyncio.create_task(line.ask("BLPOP", "nothing", "0"))
+        async with store.use("ask") as connection:
+            number = await connection.ask("CLIENT", "ID")
+            waits = asyncio.create_task(connection.ask("BLPOP", "nothing", "0"))
             await other.ask("CLIENT", "KILL", "ID", number)
             await waits
 
-    async with line_to(server.url) as other:
+    async with connection_to(server.url) as other:
         with pytest.raises(UnavailableError, match="closed the connection"):
             await killed(other)
     await store.aclose()
@@ -190,8 +192,8 @@ async def test_a_request_that_is_cancelled_does_not_end_the_attempt_to_connect(s
             return await link.connect(**options)
 
     async def ask():
-        async with store.use("ask") as line:
-            return await line.ask("PING")
+        async with store.use("ask") as connection:
+            return await connection.ask("PING")
 
     waiting = Waiting()
     store = StoreClient(waiting, timeout_s=2.0)
@@ -215,22 +217,24 @@ async def test_a_request_that_is_cancelled_does_not_end_the_attempt_to_connect(s
         ("MISCONF the disk is full", False),
     ],
 )
-async def test_a_line_is_only_dropped_if_another_server_may_be_the_right_one(reply, elsewhere):
+async def test_a_connection_is_only_dropped_if_another_server_may_be_the_right_one(
+    reply, elsewhere
+):
     assert ReplyError(reply).may_be_elsewhere is elsewhere
 
 
 async def test_a_primary_that_lacks_replicas_is_looked_up_from_time_to_time(server, monkeypatch):
     async def write():
-        async with store.use("write") as line:
-            lines.append(line)
-            await line.ask("SET", "k", "1")
+        async with store.use("write") as connection:
+            connections.append(connection)
+            await connection.ask("SET", "k", "1")
 
-    store, lines = StoreClient(link_to(server.url), timeout_s=2.0), []
-    async with line_to(server.url) as other:
+    store, connections = StoreClient(link_to(server.url), timeout_s=2.0), []
+    async with connection_to(server.url) as other:
         await other.ask("CONFIG", "SET", "min-replicas-to-write", "1")
         for look_up_s in (3600.0, 3600.0, 0.0, 0.0):
             monkeypatch.setattr("peerupgrade.adapters.redis.client._LOOK_UP_S", look_up_s)
             with pytest.raises(UnavailableError, match="fewer working replicas"):
                 await write()
-    assert lines[0] is lines[1] is lines[2] is not lines[3]
+    assert connections[0] is connections[1] is connections[2] is not connections[3]
     await store.aclose()
