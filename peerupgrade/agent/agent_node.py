@@ -114,15 +114,15 @@ class AgentNode(Node):
     async def start(self) -> None:
         """Start the node, and the tasks that only an agent has."""
         await super().start()
-        started = self._internals.started
+        connected = self._internals.connected
 
         def look_up() -> Iterable[ConfigError]:
             return self._internals.application.look_up(str(self.status().installed))
 
-        report = report_failing_commands(self.settings.name, started.ports.store, look_up)
-        started.driver.spawn(report)
+        report = report_failing_commands(self.settings.name, connected.ports.store, look_up)
+        connected.driver.spawn(report)
         if self._read_labels is not None:
-            started.driver.spawn(self._keep_labels_current())
+            connected.driver.spawn(self._keep_labels_current())
 
     def read_installed_with(self, read: ReadInstalled) -> None:
         """Set the function that reads the installed and the lowest supported version."""
@@ -226,7 +226,7 @@ class AgentNode(Node):
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(self.settings.stop_timeout_s):
-                reply = await self._internals.started.ports.store.call(ReadSnapshot())
+                reply = await self._internals.connected.ports.store.call(ReadSnapshot())
             if isinstance(reply, SnapshotRead):
                 slot = reply.snapshot.slots.get(self.settings.name)
                 return slot is not None and not slot.rollout_id
@@ -237,7 +237,7 @@ class AgentNode(Node):
 
         Return False as soon as a rollout has drained the node, which then decides when to undrain.
         """
-        membership, prober = self._internals.membership, self._internals.started.core.prober
+        membership, prober = self._internals.membership, self._internals.connected.core.prober
 
         def is_in_turn() -> bool:
             progress = membership.persisted_state.turn_progress

@@ -96,7 +96,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         is_websocket = upgrade is not None and upgrade.strip().lower() == "websocket"
         if is_websocket or (unguarded != () and is_unguarded(request)):
             return await handler(request)
-        name, guards = f"{request.method} {request.path}", internals.process.run.guards
+        name, guards = f"{request.method} {request.path}", internals.process.lifetime.guards
         operation = guards.begin_if_steady(name)
         if operation is None:
             return await _guarded(node, name, request, handler)

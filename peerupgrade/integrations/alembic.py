@@ -93,7 +93,7 @@ class Schema:
         internals_of(node).before_start.append(database.fill_columns)
         internals_of(node).application.switches.on_acting(database.switch, is_internal=True)
         internals_of(node).application.databases.append(database)
-        internals_of(node).process.run.registered()
+        internals_of(node).process.lifetime.registered()
 
     def backfill(
         self, version: str, *, name: str = "", before_serving: bool | None = None

@@ -69,7 +69,7 @@ class NodeMiddleware:
             return
         if starting is not None and not starting.done():
             await asyncio.wait([starting], timeout=_START_S)
-        name, guards = f"{scope['method']} {scope['path']}", self._internals.process.run.guards
+        name, guards = f"{scope['method']} {scope['path']}", self._internals.process.lifetime.guards
         operation = guards.begin_if_steady(name)
         if operation is None:
             await self._guarded(name, scope, receive, send)

@@ -17,9 +17,9 @@ from peerupgrade.core.messages.inputs import (
     Input,
     InstalledChanged,
 )
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.process import Process
-from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.operators.serving import Listening
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
 
@@ -51,33 +51,33 @@ class Internals:
     @property
     def served(self) -> Listening | None:
         """The node's HTTP server; None until it listens."""
-        return self.process.run.served
+        return self.process.lifetime.served
 
     @property
-    def started(self) -> Started:
+    def connected(self) -> ConnectedNode:
         """The parts that exist only once the node has started, such as its connections.
 
         Raises:
             UnavailableError: The node was not started in this process.
         """
-        return self.process.started()
+        return self.process.connected()
 
     @property
     def membership(self) -> Membership:
         """What the started node knows about itself and its cluster."""
-        return self.started.core.membership
+        return self.connected.core.membership
 
     def feed(self, event: Input) -> None:
         """Give the started node's decision logic one input, and perform the actions it asks for."""
-        self.started.driver.feed(event)
+        self.connected.driver.feed(event)
 
     def publish(self, event: Emit) -> None:
         """Add an event to the log and to the event stream."""
-        self.process.run.events.publish(event, self.membership.record)
+        self.process.lifetime.events.publish(event, self.membership.record)
 
     async def wait_until(self, reached: Callable[[], bool]) -> None:
         """Wait for a condition, which is tested whenever the node's state may have changed."""
-        await self.started.waiters.until(reached)
+        await self.connected.waiters.until(reached)
 
     def read_installed_with(self, read: ReadInstalled) -> None:
         """Set the function that reports the node's installed and lowest supported versions."""

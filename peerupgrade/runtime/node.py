@@ -5,7 +5,7 @@
             ...
 
 This module has the public methods. What they declare is kept in `life/declaration.py`, and whatever
-belongs to one start in one process is in `life/run.py`.
+belongs to one start in one process is in `life/lifetime.py`.
 """
 
 from __future__ import annotations
@@ -130,9 +130,9 @@ class Node(OldNode):
             self._process.reset()
 
     @property
-    def _without_run(self) -> Standalone | None:
-        """The object that stands in for the run of a standalone node, unless the node runs."""
-        has_run = self._process.run.state in (State.RUNNING, State.FAILED)
+    def _without_lifetime(self) -> Standalone | None:
+        """The object that stands in for the lifetime of a standalone node that does not run."""
+        has_run = self._process.lifetime.state in (State.RUNNING, State.FAILED)
         return None if has_run else self._declared.standalone
 
     # --- start and stop ---------------------------------------------------------------------------
@@ -154,7 +154,7 @@ class Node(OldNode):
         trace: TracebackType | None,
     ) -> None:
         """Stop the node."""
-        self._process.run.has_crashed |= is_failure(error)
+        self._process.lifetime.has_crashed |= is_failure(error)
         await self.stop()
 
     async def start(self) -> None:
@@ -217,14 +217,14 @@ class Node(OldNode):
             UnavailableError: The node does not run in this process.
             ConfigError: The caller runs in the node's own event loop, and must use `await`.
         """
-        if (standalone := self._without_run) is not None:
+        if (standalone := self._without_lifetime) is not None:
             return standalone.run_sync(work)
         try:
-            started = self._process.started()
+            connected = self._process.connected()
         except BaseException:
             work.close()
             raise
-        return started.inside_sync(work)
+        return connected.inside_sync(work)
 
     async def serve(self) -> str:
         """Serve the HTTP API until the node stops, so that operators can reach the started node.
@@ -235,10 +235,10 @@ class Node(OldNode):
         Raises:
             ConfigError: The address cannot be used.
         """
-        if not self._declared.run_settings.listen:
+        if not self._declared.effective_settings.listen:
             return ""
-        started = self._process.started()
-        return await started.inside(self._process.run.serve(started))
+        connected = self._process.connected()
+        return await connected.inside(self._process.lifetime.serve(connected))
 
     async def stop(self, *, leave: bool | None = None) -> None:
         """Stop the node: finish running operations, hand over the master role, and disconnect.
@@ -247,13 +247,13 @@ class Node(OldNode):
             leave: Whether the node leaves the cluster. If not, it stays a member that is marked as
                 away (not serving). The default is the setting `on_stop`.
         """
-        run = self._process.run
-        await run.in_own_loop(run.stop(leave=leave))
+        lifetime = self._process.lifetime
+        await lifetime.in_own_loop(lifetime.stop(leave=leave))
 
     async def kill(self) -> None:
         """Stop the node without leaving the cluster, as if its process had died; for tests."""
-        run = self._process.run
-        await run.in_own_loop(run.kill())
+        lifetime = self._process.lifetime
+        await lifetime.in_own_loop(lifetime.kill())
 
     # --- state ------------------------------------------------------------------------------------
 
@@ -264,7 +264,7 @@ class Node(OldNode):
         The node may not have switched to that version yet, so use `is_active` to decide what it may
         do.
         """
-        return self._gatekeeper.standing().acting
+        return self._gatekeeper.gate_state().acting
 
     @property
     def operating(self) -> str | None:
@@ -295,7 +295,7 @@ class Node(OldNode):
             VersionError: The version cannot be read.
             UnavailableError: The answer is not known, and there is no fallback.
         """
-        gates = self._process.run.guards.gates()
+        gates = self._process.lifetime.guards.gates()
         if gates is not None and not provisional:
             return gates[version]
         wanted = self.scheme.parse(version)
@@ -344,11 +344,11 @@ class Node(OldNode):
         The store is not asked. Unlike `node.acting`, the versions in the result are no strings, so
         compare them as in `str(node.status().acting) == "1.0"`.
         """
-        if (standalone := self._without_run) is not None:
+        if (standalone := self._without_lifetime) is not None:
             return standalone.status(self._declared.config.id)
         self._declared.startup.has_asked = True
-        started, standalone = self._process.started(), self._declared.standalone
-        status = node_status(started.core, started.ports.clock.now_s())
+        connected, standalone = self._process.connected(), self._declared.standalone
+        status = node_status(connected.core, connected.ports.clock.now_s())
         if standalone is not None and standalone.pinned is not None:
             return replace(status, acting=standalone.pinned, operating=standalone.pinned)
         return status
@@ -365,14 +365,14 @@ class Node(OldNode):
 
         if self.settings.standalone:
             return ()
-        started = self._process.started()
-        return await started.inside(read_peers(started))
+        connected = self._process.connected()
+        return await connected.inside(read_peers(connected))
 
     def watch_peers(self) -> AsyncIterator[tuple[Peer, ...]]:
         """Yield the result of `peers` now and after each change, until the started node stops."""
         from peerupgrade.runtime.life.peer_watch import watch_peers
 
-        return watch_peers(self._process.started())
+        return watch_peers(self._process.connected())
 
     @property
     def operations(self) -> Operations:
@@ -381,7 +381,7 @@ class Node(OldNode):
         Raises:
             UnavailableError: The node was never started.
         """
-        return self._process.started().operations()
+        return self._process.connected().operations()
 
     @property
     def scheme(self) -> Scheme:
@@ -406,10 +406,10 @@ class Node(OldNode):
                 waits for a member that does not answer.
             ConfigError: The store rejects the credentials.
         """
-        if self._without_run is not None:
+        if self._without_lifetime is not None:
             return
-        started = self._process.started()
-        await started.inside(self._process.run.wait_operating(started, patient=patient))
+        connected = self._process.connected()
+        await connected.inside(self._process.lifetime.wait_operating(connected, patient=patient))
 
     async def wait_settled(self, version: str, timeout_s: float | None = None) -> None:
         """Wait until every member has confirmed that it behaves as `version` or a newer one.
@@ -450,23 +450,23 @@ class Node(OldNode):
         *,
         for_data: bool = False,
     ) -> None:
-        if (standalone := self._without_run) is not None and wanted <= standalone.installed:
+        if (standalone := self._without_lifetime) is not None and wanted <= standalone.installed:
             return
-        started = self._process.started()
-        record, startup = started.core.membership.record, self._declared.startup
+        connected = self._process.connected()
+        record, startup = connected.core.membership.record, self._declared.startup
         if startup.is_pending and (record is None or not reached(record)):
             startup.need = StartupNeed.RAISE  # or the startup would wait for itself
             startup.awaits_migrations |= for_data
             self._process.startup_changed()
-        await started.inside(started.conditions.wait_record(reached, goal, timeout_s))
+        await connected.inside(connected.conditions.wait_record(reached, goal, timeout_s))
 
     async def wait_ended(self) -> BaseException:
         """Wait until the node has failed or was excluded, and return the error.
 
         Its guards then refuse all work, until it is stopped and started again.
         """
-        started = self._process.started()
-        return await started.inside(started.conditions.wait_ended())
+        connected = self._process.connected()
+        return await connected.inside(connected.conditions.wait_ended())
 
     # --- shared data ------------------------------------------------------------------------------
 
@@ -505,7 +505,7 @@ class Node(OldNode):
             ConfigError: The argument is not a function.
         """
         self._application.switches.on_acting(callback)
-        self._process.run.registered()
+        self._process.lifetime.registered()
         return callback
 
     def before(self, version: str, *, name: str = "") -> Register:
@@ -546,7 +546,7 @@ class Node(OldNode):
         )
 
     def _hook_added(self, hook: HookState) -> None:
-        self._process.run.hook_registered(hook)
+        self._process.lifetime.hook_registered(hook)
 
     @old_arguments(look="is_done")
     def on_turn(
@@ -574,7 +574,7 @@ class Node(OldNode):
 
         def register(run: _RunStep) -> _RunStep:
             self._application.turns.register(step, run, is_done)
-            self._process.run.registered()
+            self._process.lifetime.registered()
             return run
 
         return register
@@ -590,7 +590,7 @@ class Node(OldNode):
         """
         check_callback("on_refused_password", read_store)
         self._declared.role.read_store = read_store
-        self._process.run.registered()
+        self._process.lifetime.registered()
         return read_store
 
     def on_health(self, check: _HealthCheck, probing: Probing = _DEFAULT_PROBING) -> _HealthCheck:
@@ -609,7 +609,7 @@ class Node(OldNode):
             ConfigError: Another check has a different `probing`.
         """
         self._application.health_checks.register(check, probing)
-        self._process.run.registered(probing)
+        self._process.lifetime.registered(probing)
         return check
 
     def on_check(self, check: Check) -> Callable[[_Measure], _Measure]:
@@ -627,7 +627,7 @@ class Node(OldNode):
 
         def register(measure: _Measure) -> _Measure:
             self._application.upgrade_checks.register(check, measure)
-            self._process.run.registered()
+            self._process.lifetime.registered()
             return measure
 
         return register
@@ -661,7 +661,7 @@ class Node(OldNode):
                 "on_notification already has a callback", hint="let one function call the others"
             )
         self._declared.role.receivers = (Notifying(callback, events, blocked_s),)
-        self._process.run.registered()
+        self._process.lifetime.registered()
         return callback
 
     def installed_changed(self, installed: str, lowest_supported: str | None = None) -> None:
@@ -675,7 +675,7 @@ class Node(OldNode):
                 then.
         """
         lowest = lowest_supported or self.settings.lowest_supported
-        driver = self._process.started().driver
+        driver = self._process.connected().driver
         change = self._declared.versions.installed(installed, lowest)
         if (standalone := self._declared.standalone) is not None:
             standalone.installed, standalone.lowest = change.installed, change.lowest

@@ -61,7 +61,7 @@ class Visitor(Node):
             UnavailableError: The store does not answer.
             NotFoundError: The store does not have this cluster.
         """
-        core, driver = self._internals.started.core, self._internals.started.driver
+        core, driver = self._internals.connected.core, self._internals.connected.driver
         membership = core.membership
         await self._internals.wait_until(
             lambda: bool(membership.view or membership.store_failure or driver.failure)

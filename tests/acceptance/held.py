@@ -64,7 +64,7 @@ class HeldDriver(Driver):
 
 
 if __name__ == "__main__":
-    from peerupgrade.runtime.life import run
+    from peerupgrade.runtime.life import lifetime
 
-    run.Driver = HeldDriver
+    lifetime.Driver = HeldDriver
     sys.exit(main(sys.argv[1:]))

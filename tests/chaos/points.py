@@ -14,7 +14,7 @@ from peerupgrade.lab.sim import crashpoints
 from peerupgrade.lab.sim.crashpoints import lock_deed, stored_deed
 from peerupgrade.runtime import node as runtime_node
 from peerupgrade.runtime.collections.formats import Formats
-from peerupgrade.runtime.life import run as node_run
+from peerupgrade.runtime.life import lifetime
 from peerupgrade.runtime.program import application
 from tests.support.values import replace
 
@@ -179,7 +179,7 @@ def install(points):
         async def run(self, *args):
             return await points.around("turn", super().run(*args))
 
-    class Guards(node_run.Guards):
+    class Guards(lifetime.Guards):
         async def drained(self, *args):
             await points.around("drain", super().drained(*args))
 
@@ -193,7 +193,7 @@ def install(points):
 
     Formats.convert_all = armed_convert_all
     runtime_node.Node.__init__.__kwdefaults__["connect"] = armed
-    node_run.Guards = Guards
+    lifetime.Guards = Guards
     application.SwitchCallbacks, application.Hooks, application.TurnCallbacks = (
         SwitchCallbacks,
         Hooks,

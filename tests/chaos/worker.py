@@ -101,7 +101,7 @@ class Worker:
             self._note_lease()
             self.journal.write("operates", version=version)
 
-        events = self.node._process.run.events.listen()  # from the first one on
+        events = self.node._process.lifetime.events.listen()  # from the first one on
         await self.node.start()
         tasks = [
             asyncio.create_task(work)
@@ -150,7 +150,7 @@ class Worker:
 
     def _note_lease(self):
         """Return how long the node operates without another answer from the store."""
-        until_s = self.node._internals.started.core.membership.lease.deadline_s
+        until_s = self.node._internals.connected.core.membership.lease.deadline_s
         if self.settings.lease_s and until_s != self.lease_until_s:
             self.lease_until_s = until_s
             self.journal.write("lease", until_s=until_s)

@@ -6,7 +6,7 @@ from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Health, HealthState, ProcessReport, StartupNeed
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import SchemaBake
-from peerupgrade.core.raising.contractions import clearance_of
+from peerupgrade.core.raising.contractions import contraction_limits
 from peerupgrade.core.raising.schema_bake import announcement, due_schema_bakes
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from tests.core.builders import V, member, record, snapshot
@@ -18,7 +18,7 @@ BAKING = record(schema_bakes=(SchemaBake(NEW, 0, 0),))
 
 
 def look(state):
-    return clearance_of(state, "", "new")
+    return contraction_limits(state, "", "new")
 
 
 @pytest.mark.parametrize(

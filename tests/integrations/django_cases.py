@@ -389,7 +389,9 @@ async def test_the_middleware_guards_or_refuses(is_async):
     node = Node(Settings(name="a", installed="2.0", quarantine_s=0), connect=Cluster().connect)
 
     def view(_request):
-        return SimpleNamespace(status_code=200, guards=internals_of(node).process.run.guards.count)
+        return SimpleNamespace(
+            status_code=200, guards=internals_of(node).process.lifetime.guards.count
+        )
 
     async def async_view(request):
         return view(request)

@@ -93,7 +93,7 @@ async def test_unguarded_paths_are_those_of_the_application(cluster, prefixes):
     node, found = peerupgrade.Node(settings, connect=cluster.connect), []
 
     async def count(_request):
-        found.append(node._process.run.guards.count)
+        found.append(node._process.lifetime.guards.count)
         return web.Response()
 
     app = web.Application()

@@ -52,7 +52,7 @@ def test_frameworks_that_are_wrapped(program, name):
 
 
 def guarded(app):
-    return str(app.node._process.run.guards.current.version)
+    return str(app.node._process.lifetime.guards.current.version)
 
 
 def test_a_suspended_node_sends_clients_elsewhere(program):
@@ -142,7 +142,7 @@ def test_unguarded_paths_are_those_of_the_application(program, path, root_path):
 
     async def stream(scope, receive, send):
         if scope["type"] == "http":
-            found.append(app.node._process.run.guards.count)
+            found.append(app.node._process.lifetime.guards.count)
             await send({"type": "http.response.start", "status": 200, "headers": []})
             await send({"type": "http.response.body"})
 

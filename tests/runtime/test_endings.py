@@ -104,5 +104,5 @@ async def test_an_end_is_judged_and_leaves_no_member(witness, tmp_path, code, st
     finally:
         if process.returncode is None:
             process.kill()
-    snapshot = (await internals_of(witness).started.ports.store.call(ReadSnapshot())).snapshot
+    snapshot = (await internals_of(witness).connected.ports.store.call(ReadSnapshot())).snapshot
     assert (list(snapshot.members), len(snapshot.crashes)) == ([witness.settings.name], crashes)

@@ -22,7 +22,7 @@ from peerupgrade.core.model.versions import Behaviour
 from peerupgrade.runtime.forks.family import Children, Parent
 from peerupgrade.runtime.forks.shared_file import SharedFile
 from peerupgrade.runtime.life import process
-from peerupgrade.runtime.program.standing import Standing
+from peerupgrade.runtime.program.gate_state import GateState
 from tests.support.waiting import WAIT_S, eventually
 
 pytestmark = [
@@ -88,7 +88,7 @@ def write():
 
 
 async def snapshot(node):
-    started = node._internals.started
+    started = node._internals.connected
     return (await started.inside(node.operations.report())).snapshot
 
 
@@ -165,7 +165,7 @@ async def test_a_child_joins_if_its_parent_hangs_beyond_its_lease(make, child):
     node = make(ephemeral=True)
     node.start_in_thread()
     children = node._process._children
-    tell, children.tell = children.tell, lambda _standing: None
+    tell, children.tell = children.tell, lambda _gate_state: None
     await snapshot(node)  # so that no earlier call of `tell` is under way
     tell(replace(children.told, lease_until_s=0.0))
     assert await child(gate)
@@ -214,16 +214,16 @@ async def test_a_child_starts_a_node_with_a_disk_after_its_parent_has_run_one(ma
 async def test_a_second_start_in_a_thread_does_nothing(make, child):
     node = make()
     node.start_in_thread()
-    run = node._process.run
+    lifetime = node._process.lifetime
     node.start_in_thread()
     assert await child(start_and_stop)
-    assert (node._process.run, guarded_gate()) == (run, True)
+    assert (node._process.lifetime, guarded_gate()) == (lifetime, True)
 
 
 def become_parent():
     SHARED.children.file.try_lock(0)
     behaviour = Behaviour(parse_version("1.0"))
-    SHARED.children.tell(Standing(is_running=True, serving=behaviour, last=behaviour))
+    SHARED.children.tell(GateState(is_running=True, serving=behaviour, last=behaviour))
     return os.getpid()
 
 
@@ -232,11 +232,11 @@ async def test_nothing_is_admitted_after_the_death_of_the_parent(child):
     SHARED.children = children = Children()
     children.file.unlock(0)
     pid, parent = await child(become_parent), Parent(children.file, children.told)
-    last = parent.standing().serving
+    last = parent.gate_state().serving
     assert last is not None
     os.kill(pid, signal.SIGKILL)
-    await eventually(lambda: asyncio.to_thread(lambda: parent.standing().serving is None))
-    assert parent.standing().last == last
+    await eventually(lambda: asyncio.to_thread(lambda: parent.gate_state().serving is None))
+    assert parent.gate_state().last == last
 
 
 async def test_a_torn_entry_is_not_used():

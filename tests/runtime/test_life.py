@@ -1,4 +1,4 @@
-"""How a run begins, fails and ends."""
+"""How a lifetime begins, fails and ends."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ async def test_a_node_whose_driver_has_died_admits_no_work(cluster, ephemeral):
         raise KeyError("a bug")
 
     node = await cluster.start("a", "1.0", ephemeral=ephemeral)
-    node._internals.started.driver.spawn(bug())
+    node._internals.connected.driver.spawn(bug())
     await node.wait_ended()
     with pytest.raises(SuspendedError, match=r"it has failed .*a bug"), node.guard_sync():
         pass
@@ -157,7 +157,7 @@ async def test_no_thread_can_begin_an_old_operation_once_the_drain_has_looked(cl
 
 async def test_a_guard_is_refused_if_the_lease_ends_while_it_begins(cluster, monkeypatch):
     node = await cluster.start("a", "1.0", lease_s=10)
-    guards = node._process.run.guards
+    guards = node._process.lifetime.guards
     begin, late_s = guards.begin, guards.now_s() + 60
 
     def begin_after_a_freeze(*args):

@@ -134,7 +134,7 @@ async def test_a_node_says_the_acting_version_before_it_has_saved_it(tmp_path, s
 
     @node.before("2.0")
     async def block_the_disk(_context):
-        node._internals.started.ports.writer.submit(
+        node._internals.connected.ports.writer.submit(
             lambda: disk_works.wait(120) and None, lambda _: None
         )
 

@@ -141,7 +141,7 @@ async def test_a_late_source_of_passwords_is_asked(tmp_path):
     store = f"unix://:%s@{tmp_path}/absent"
     async with Node(Settings(ephemeral=True, changes=[], store=store % "outdated-1")) as node:
         node.on_refused_password(lambda: store % "renewed-2")
-        assert internals_of(node).started.operations().links[0].access.renew()
+        assert internals_of(node).connected.operations().links[0].access.renew()
 
 
 async def test_the_log_calls_a_program_healthy_only_once_it_has_a_check(cluster, caplog):

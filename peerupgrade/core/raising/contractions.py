@@ -43,7 +43,7 @@ class Wait(Struct, frozen=True):
     needs_operator: bool = False
 
 
-class Clearance(Struct, frozen=True):
+class ContractionLimits(Struct, frozen=True):
     """What the cluster allows a member to remove from a database at one moment.
 
     Attributes:
@@ -72,7 +72,9 @@ class Clearance(Struct, frozen=True):
     doubt: Wait | None = None
 
 
-def clearance_of(snapshot: FormedSnapshot, database: str, fingerprint: str) -> Clearance:
+def contraction_limits(
+    snapshot: FormedSnapshot, database: str, fingerprint: str
+) -> ContractionLimits:
     """Return what the cluster allows a member whose contractions have this fingerprint."""
     schema = announcement(database, fingerprint)
     skipped = (
@@ -81,7 +83,7 @@ def clearance_of(snapshot: FormedSnapshot, database: str, fingerprint: str) -> C
         if hook.phase == HookPhase.MIGRATION and hook.finished
         if not 0 < hook.total <= hook.done
     )
-    return Clearance(
+    return ContractionLimits(
         now_ms=snapshot.now_ms,
         data=snapshot.record.data,
         epoch=snapshot.record.epoch,

@@ -23,7 +23,7 @@ from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.post_deploy import PostDeploy
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
-from peerupgrade.runtime.program.standing import NOT_STARTED
+from peerupgrade.runtime.program.gate_state import NOT_STARTED
 
 
 def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[Any], Any]:
@@ -98,7 +98,7 @@ class _Counted:
 
 
 def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:
-    if not node.is_running and internals_of(node).process.standing() == NOT_STARTED:
+    if not node.is_running and internals_of(node).process.gate_state() == NOT_STARTED:
         raise error  # a status would hide this mistake in the set-up
     body = "This server does not operate at the moment. Try again, or ask another one.\n"
     return HttpResponse(body, "text/plain", status=503, headers={"Retry-After": "1"})

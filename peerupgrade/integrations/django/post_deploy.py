@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.contractions import Clearance, Wait
+from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.errors import ConfigError, DataError, VersionError
 from peerupgrade.integrations.django.admission import check_models
 from peerupgrade.integrations.django.connections import in_database_thread
@@ -36,7 +36,7 @@ from peerupgrade.integrations.django.pending import (
     post_deploy_migrations,
     read_pending,
 )
-from peerupgrade.runtime.life.catching_up import read_clearance
+from peerupgrade.runtime.life.catching_up import read_contraction_limits
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
 
@@ -69,7 +69,7 @@ class PostDeploy:
         except ConfigError as error:
             _log.error("No post-deploy migration will run: %s", error)
         else:
-            internals_of(self._node).process.run.registered()
+            internals_of(self._node).process.lifetime.registered()
 
     def _add(self, migrations: Sequence[Migration]) -> None:
         for release in set(filter(None, map(self._release, migrations))):
@@ -99,7 +99,7 @@ class PostDeploy:
         except (DatabaseError, TimeoutError) as error:  # Django starts without its database, too
             _log.warning("The database %r was not checked: %s", self._alias, masked(repr(error)))
 
-    async def catch_up(self, clearance: Clearance) -> Wait | None:
+    async def catch_up(self, limits: ContractionLimits) -> Wait | None:
         """Run the due migrations that no hook will run, once the cluster allows it."""
         pending = await in_database_thread(read_pending, self._alias)
         installed = internals_of(self._node).membership.config.installed
@@ -112,14 +112,14 @@ class PostDeploy:
             elif migration.release != "" and (release is None or release > installed):
                 reason = f"its release {migration.release!r} is no version that this program has"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
-            elif (release, self.name) in clearance.skipped:
+            elif (release, self.name) in limits.skipped:
                 reason = "its hook was skipped. Apply it with `manage.py migrate`"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
-            elif release is None and clearance.data < installed:  # it may belong to that version
+            elif release is None and limits.data < installed:  # it may belong to that version
                 waits.append(_named(migration, Wait(f"the upgrade to {installed} is not complete")))
-            elif release is None or release <= clearance.data:
+            elif release is None or release <= limits.data:
                 due.append(migration)
-        wait = await self._run(due, clearance.halt or clearance.doubt)
+        wait = await self._run(due, limits.halt or limits.doubt)
         return _worst([wait, *waits])
 
     async def _after_raise(self, context: StepContext) -> None:
@@ -129,18 +129,18 @@ class PostDeploy:
                 raise DataError(wait.reason)
             await context.save({"note": wait.reason})
             await asyncio.sleep(_PAUSE_S)
-        await context.save(None, done=1, total=1)  # see `Clearance.skipped`
+        await context.save(None, done=1, total=1)  # see `ContractionLimits.skipped`
 
     async def _run_release(self, version: Version) -> Wait | None:
         pending = await in_database_thread(read_pending, self._alias)
-        clearance = await read_clearance(internals_of(self._node).started, self)
+        limits = await read_contraction_limits(internals_of(self._node).connected, self)
 
         def is_proved(migration: Migration) -> bool:
             if not migration.is_post_deploy:
                 return False
             if (release := self._release(migration)) is None:
                 return migration.release == ""
-            return release <= version and (release, self.name) not in clearance.skipped
+            return release <= version and (release, self.name) not in limits.skipped
 
         named = [migration for migration in pending if self._release(migration) == version]
         needed = {key for migration in named for key in (migration.key, *migration.follows)}
@@ -149,7 +149,7 @@ class PostDeploy:
         ]
         # The raise takes the place of the time. But a release with this version may lack a
         # migration that was added to the version later.
-        return await self._run(due, clearance.doubt if clearance.is_divided else None)
+        return await self._run(due, limits.doubt if limits.is_divided else None)
 
     async def _run(self, due: Sequence[Migration], hindrance: Wait | None) -> Wait | None:
         """Apply each migration that can run, and return why another one waits.

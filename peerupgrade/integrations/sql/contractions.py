@@ -22,7 +22,7 @@ import sqlalchemy as sa
 from msgspec.structs import replace
 
 from peerupgrade.base.reading.footprint import Name
-from peerupgrade.core.raising.contractions import HAS_DELAY, Clearance, Wait
+from peerupgrade.core.raising.contractions import HAS_DELAY, ContractionLimits, Wait
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.fence import Fence
@@ -76,14 +76,16 @@ class Contractions:
             if known.is_due(revision.id) and known.get(kind, revision.id) is None:
                 ledger.write(connection, kind, revision.id, now_ms)
 
-    def check(self, revision: Revision, fence: Fence, clearance: Clearance | None) -> Wait | None:
-        """Return why a contraction waits. A standalone node has no `clearance`."""
+    def check(
+        self, revision: Revision, fence: Fence, limits: ContractionLimits | None
+    ) -> Wait | None:
+        """Return why a contraction waits. A standalone node has no `limits`."""
         with self._engine.begin() as connection:
             fence.enter(connection)
             known = Ledger.read(connection)
             if not known.is_due(revision.id):
                 return None
-            timing = self._timing(connection, revision, known, clearance) if clearance else None
+            timing = self._timing(connection, revision, known, limits) if limits else None
             return self._obstacle(revision, known) or timing
 
     def run(self, revision: Revision, fence: Fence) -> Wait | None:
@@ -119,23 +121,27 @@ class Contractions:
         return None
 
     def _timing(
-        self, connection: sa.Connection, revision: Revision, known: Ledger, clearance: Clearance
+        self,
+        connection: sa.Connection,
+        revision: Revision,
+        known: Ledger,
+        limits: ContractionLimits,
     ) -> Wait | None:
         models, unmapped_ms = (
             known.named(Note.MAPPED, revision.id),
             known.get(Note.UNMAPPED, revision.id),
         )
-        for member in models.keys() - clearance.members:
-            unmapped_ms = str(clearance.now_ms)
+        for member in models.keys() - limits.members:
+            unmapped_ms = str(limits.now_ms)
             ledger.erase(connection, revision.id, Note.MAPPED, name=member)
             ledger.write(connection, Note.UNMAPPED, revision.id, unmapped_ms)
-        if present := sorted(models.keys() & clearance.members):
+        if present := sorted(models.keys() & limits.members):
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
-        cleared_ms = int(known.get(Note.CLEARED, revision.id) or clearance.now_ms)
+        cleared_ms = int(known.get(Note.CLEARED, revision.id) or limits.now_ms)
         delay_ms = self._history.delay_ms(revision)
-        if delay_ms and clearance.now_ms < cleared_ms + delay_ms:
+        if delay_ms and limits.now_ms < cleared_ms + delay_ms:
             return Wait(HAS_DELAY, cleared_ms + delay_ms)
-        return None if unmapped_ms is None else clearance.bake_wait(int(unmapped_ms))
+        return None if unmapped_ms is None else limits.bake_wait(int(unmapped_ms))
 
     def _run(self, revision: Revision, fence: Fence) -> None:
         with self._engine.connect() as connection:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import sqlalchemy as sa
 
 from peerupgrade.adapters.threads import in_thread
-from peerupgrade.core.raising.contractions import Clearance, Wait
+from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.integrations.sql.columns.batches import cancellable_pause
 from peerupgrade.integrations.sql.contractions import Contractions, about
 from peerupgrade.integrations.sql.fence import Fence
@@ -15,7 +15,7 @@ from peerupgrade.integrations.sql.history import Revision
 from peerupgrade.integrations.sql.labels import CONTRACT
 from peerupgrade.integrations.sql.old_columns import OldColumns
 from peerupgrade.integrations.sql.privileges import explaining_denials
-from peerupgrade.runtime.life.catching_up import read_clearance
+from peerupgrade.runtime.life.catching_up import read_contraction_limits
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.databases import Database
 
@@ -30,34 +30,34 @@ class Contractor:
     database: Database
 
     async def attempt(
-        self, revision: Revision, fence: Fence, clearance: Clearance | None
+        self, revision: Revision, fence: Fence, limits: ContractionLimits | None
     ) -> Wait | None:
-        """Run a contraction, or return why it waits. A standalone node has no `clearance`."""
-        wait = await in_thread(self.contractions.check, revision, fence, clearance)
+        """Run a contraction, or return why it waits. A standalone node has no `limits`."""
+        wait = await in_thread(self.contractions.check, revision, fence, limits)
         try:
             with explaining_denials(self.engine.url):
                 if wait is None and revision.phase == CONTRACT:
                     wait = await in_thread(self.contractions.run, revision, fence)
                 elif wait is None:
-                    wait = await self._drop_columns(revision, fence, clearance)
+                    wait = await self._drop_columns(revision, fence, limits)
         except Exception as error:
             error.add_note(f"That happened in the contraction {revision.id}.")
             raise
         return wait and about(revision, wait)
 
     async def _drop_columns(
-        self, revision: Revision, fence: Fence, clearance: Clearance | None
+        self, revision: Revision, fence: Fence, limits: ContractionLimits | None
     ) -> Wait | None:
         columns = OldColumns(
-            self.engine, revision, fence, None if clearance is None else clearance.now_ms
+            self.engine, revision, fence, None if limits is None else limits.now_ms
         )
         with cancellable_pause() as pause:
             wait = await in_thread(columns.inspect, pause)
-        if wait is None and clearance is not None:  # that may have taken minutes
-            now = await self.clearance()
+        if wait is None and limits is not None:  # that may have taken minutes
+            now = await self.limits()
             wait = now.halt or await in_thread(self.contractions.check, revision, fence, now)
         return wait or await in_thread(columns.drop)
 
-    async def clearance(self) -> Clearance:
+    async def limits(self) -> ContractionLimits:
         """Ask the store what the cluster allows now."""
-        return await read_clearance(internals_of(self.node).started, self.database)
+        return await read_contraction_limits(internals_of(self.node).connected, self.database)

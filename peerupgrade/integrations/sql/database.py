@@ -25,7 +25,7 @@ from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.contractions import Clearance, Wait
+from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.integrations.sql import backfill_record, ledger
 from peerupgrade.integrations.sql.ahead import check_ahead, report_early
@@ -63,7 +63,7 @@ class SqlDatabase:
         self._contractor = Contractor(node, engine, self._contractions, self)
         self.backfills: list[Registered] = []
         self.latency = LatencyMeter()
-        self._prepared: tuple[object, Version | None] = (None, None)  # the run and its version
+        self._prepared: tuple[object, Version | None] = (None, None)  # a lifetime and its version
 
     @property
     def fingerprint(self) -> str:
@@ -114,7 +114,7 @@ class SqlDatabase:
         if self._node.settings.standalone:
             await self._prepare_alone(acting)
             return
-        self._prepared = internals_of(self._node).process.run, acting
+        self._prepared = internals_of(self._node).process.lifetime, acting
         if (state := await self._state_at_start()) is not None:
             check_ahead(self._node, self._history, state, acting)
             for wait in await self._provide(state, acting):
@@ -122,11 +122,12 @@ class SqlDatabase:
 
     async def switch(self, version: str, _previous: str | None) -> None:
         """Prepare the database again before a node that has started switches to another version."""
-        run, acting = internals_of(self._node).process.run, self._node.scheme.parse(version)
-        if self._prepared[0] is run and self._prepared[1] != acting:
+        lifetime = internals_of(self._node).process.lifetime
+        acting = self._node.scheme.parse(version)
+        if self._prepared[0] is lifetime and self._prepared[1] != acting:
             if (state := await self._state_at_start()) is not None:
                 await self._provide(state, acting)
-            self._prepared = run, acting
+            self._prepared = lifetime, acting
 
     async def _state_at_start(self) -> State | None:
         """Read the state. A database that is down stops only a release that has no gate."""
@@ -235,7 +236,7 @@ class SqlDatabase:
         """Return True, and record it, if the store shows that an older peerupgrade has run it."""
         if not backfill.is_unrecorded(state) or self._node.settings.standalone:
             return False
-        reply = await internals_of(self._node).started.ports.store.call(ReadSnapshot())
+        reply = await internals_of(self._node).connected.ports.store.call(ReadSnapshot())
         if not isinstance(reply, SnapshotRead):
             raise UnavailableError(f"only the store knows if the backfill {backfill.name} has run")
         hook = HookState(HookPhase.BEFORE, backfill.version, backfill.name)
@@ -321,30 +322,30 @@ class SqlDatabase:
     async def contract(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Run the contractions of a version after the raise. `catch_up` gets those that wait."""
         fence, version = self._fence(hook.epoch), revisions[0].version
-        clearance = await self._contractor.clearance()
+        limits = await self._contractor.limits()
         for revision in revisions:
             await self._apply(revision, fence)
         await self._fill_up(state := await self._state(), version)
-        if clearance.is_divided:
+        if limits.is_divided:
             await hook.save(None, done=len(revisions), total=len(revisions))
             return
         # This raise also shows that the releases before earlier contractions are gone.
         ancestors = self._history.ancestry(revision.id for revision in revisions)
         for revision in filter(state.owes, self._history.revisions):
             if revision.id in ancestors and revision.version <= version:
-                await self._note(revision, fence, Note.CLEARED, clearance)
+                await self._note(revision, fence, Note.CLEARED, limits)
         for number, revision in enumerate(revisions, 1):
-            await self._contractor.attempt(revision, fence, clearance)
+            await self._contractor.attempt(revision, fence, limits)
             await hook.save(revision.id, done=number, total=len(revisions))
 
     async def _note(
-        self, revision: Revision, fence: Fence, kind: Note, clearance: Clearance
+        self, revision: Revision, fence: Fence, kind: Note, limits: ContractionLimits
     ) -> None:
-        await in_thread(self._contractions.note, revision, fence, kind, clearance.now_ms)
+        await in_thread(self._contractions.note, revision, fence, kind, limits.now_ms)
 
     # --- catching up ------------------------------------------------------------------------------
 
-    async def catch_up(self, clearance: Clearance) -> Wait | None:
+    async def catch_up(self, limits: ContractionLimits) -> Wait | None:
         """Run the contractions that are due, although no hook is."""
         if not self._history.revisions:
             return None
@@ -352,23 +353,23 @@ class SqlDatabase:
             state = await self._state()
             lacks = await self._provide(state, internals_of(self._node).membership.operating)
             waits = lacks + [
-                await self._catch_up_on(revision, state, clearance)
+                await self._catch_up_on(revision, state, limits)
                 for revision in filter(state.owes, self._history.revisions)
-                if revision.version <= clearance.data
+                if revision.version <= limits.data
             ]
         return min(filter(None, waits), key=_urgency, default=None)
 
     async def _catch_up_on(
-        self, revision: Revision, state: State, clearance: Clearance
+        self, revision: Revision, state: State, limits: ContractionLimits
     ) -> Wait | None:
-        fence = self._fence(clearance.epoch)
-        if (revision.version, self.hook_name(CONTRACT)) in clearance.skipped:
-            await self._note(revision, fence, Note.SKIPPED, clearance)
+        fence = self._fence(limits.epoch)
+        if (revision.version, self.hook_name(CONTRACT)) in limits.skipped:
+            await self._note(revision, fence, Note.SKIPPED, limits)
             return None
         is_cleared = state.ledger.get(Note.CLEARED, revision.id) is not None
         if not is_cleared and self._history.may_be_forgotten(revision):
             return about(revision, _unlisted(revision.release))
-        if wait := clearance.halt or (None if is_cleared else clearance.doubt):
+        if wait := limits.halt or (None if is_cleared else limits.doubt):
             return about(revision, wait)
         if not is_cleared:
             if state.lacks(revision):
@@ -376,8 +377,8 @@ class SqlDatabase:
                 if set(self._history.ancestry([revision.id])) - state.applied - marked:
                     return _lacking(revision.id)
                 await self._expand([revision], fence)  # this only marks contractions as due
-            await self._note(revision, fence, Note.CLEARED, clearance)
-        return await self._contractor.attempt(revision, fence, clearance)
+            await self._note(revision, fence, Note.CLEARED, limits)
+        return await self._contractor.attempt(revision, fence, limits)
 
 
 def _urgency(wait: Wait) -> tuple[bool, bool, int]:

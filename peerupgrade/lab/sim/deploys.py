@@ -24,7 +24,7 @@ from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.core.model.snapshot import is_formed
-from peerupgrade.core.raising.contractions import clearance_of
+from peerupgrade.core.raising.contractions import contraction_limits
 from peerupgrade.core.raising.schema_bake import announcement
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.lab.sim.checks.coverage import Coverage
@@ -217,8 +217,8 @@ class Deploys:
         seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
         if not store.up or not is_formed(seen):
             return
-        clearance = clearance_of(seen, "", due)
-        wait = (clearance.halt or clearance.doubt) if due != self._contracted else None
+        limits = contraction_limits(seen, "", due)
+        wait = (limits.halt or limits.doubt) if due != self._contracted else None
         for machine in self._containers:
             if machine.node is not None and machine.node.membership.operating is not None:
                 world.feed(machine, inputs.ContractionWaits(wait.reason if wait else ""))

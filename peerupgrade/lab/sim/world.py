@@ -31,7 +31,7 @@ from peerupgrade.lab.sim.machines.hook_runner import HookRunner, registered
 from peerupgrade.lab.sim.machines.kernel import Kernel
 from peerupgrade.lab.sim.machines.machine import GuardedOperations, Machine
 from peerupgrade.lab.sim.machines.network import Network
-from peerupgrade.lab.sim.machines.observed import EffectEmitted, Started, StoreServed
+from peerupgrade.lab.sim.machines.observed import EffectEmitted, NodeStarted, StoreServed
 from peerupgrade.lab.sim.machines.program_runner import ProgramRunner
 from peerupgrade.lab.sim.machines.step_runner import StepRunner
 from peerupgrade.lab.sim.orchestrator import Orchestrator
@@ -134,7 +134,7 @@ class World(Kernel):
         if self.tracing:
             self.narrate(f"{machine.name} starts with {config.installed}")
         self.expect_report(machine)
-        self.observe(self, Started(machine))
+        self.observe(self, NodeStarted(machine))
         machine.operations = GuardedOperations()
         if machine.has_program:
             self.application.begin(machine)

@@ -4,7 +4,7 @@ Theory of operation: a fork copies a node, but not its thread, so the copy would
 raise. The child could join the cluster itself, but RQ forks for every job, and ends it without exit
 handlers. So a child *follows* its parent through a shared file, without a thread or a connection:
 
-    the parent writes its standing    The child reads it for each gate and guard.
+    the parent writes its gate state    The child reads it for each gate and guard.
     the parent locks the first byte   If the child can lock it, the parent has died.
     a child locks a byte for each     The parent confirms a switch only once the bytes of all other
     behaviour of its operations       behaviours are free (R15).
@@ -33,9 +33,9 @@ from peerupgrade.core.membership.lease import RETURN_S
 from peerupgrade.core.messages.requests import Leave
 from peerupgrade.core.model.versions import Behaviour
 from peerupgrade.runtime.forks.shared_file import SharedFile
-from peerupgrade.runtime.program.standing import NOT_STARTED, Standing
+from peerupgrade.runtime.program.gate_state import NOT_STARTED, GateState
 
-_STANDING, _SLOTS, _BEHAVIOURS = 0, 2**16, 2**32  # offsets in the file
+_GATE_STATE, _SLOTS, _BEHAVIOURS = 0, 2**16, 2**32  # offsets in the file
 _SLOT_BYTES = 512
 _REASON_CHARS_MAX = 1000
 _POLL_S = 0.01
@@ -51,15 +51,15 @@ class Children:
 
     def __init__(self) -> None:
         self.file = SharedFile()
-        self.file.try_lock(_STANDING)
+        self.file.try_lock(_GATE_STATE)
         self.told = NOT_STARTED
 
-    def tell(self, standing: Standing) -> None:
-        """Publish the standing of the node."""
-        if standing != self.told:
-            self.told = standing
-            short = replace(standing, reason=standing.reason[:_REASON_CHARS_MAX])
-            self.file.write(_STANDING, msgpack.encode(short))
+    def tell(self, gate_state: GateState) -> None:
+        """Publish the gate state of the node."""
+        if gate_state != self.told:
+            self.told = gate_state
+            short = replace(gate_state, reason=gate_state.reason[:_REASON_CHARS_MAX])
+            self.file.write(_GATE_STATE, msgpack.encode(short))
 
     def are_drained(self, keep: Behaviour | None) -> bool:
         """Return True if no child runs an operation with a behaviour other than `keep`."""
@@ -90,13 +90,13 @@ class Parent:
 
     Args:
         file: The file of the parent.
-        known: The parent's standing at the fork.
+        known: The parent's gate state at the fork.
     """
 
-    def __init__(self, file: SharedFile, known: Standing) -> None:
+    def __init__(self, file: SharedFile, known: GateState) -> None:
         self._file, self._known = file, known
         self._entry = b""
-        self._awaited: Standing | None = None
+        self._awaited: GateState | None = None
         self._operations = Counter[int]()  # the kernel does not count the locks of one process
         self._counting = unpatched("_thread", "RLock")()
         self._slot: int | None = None
@@ -106,15 +106,15 @@ class Parent:
         """Return the link through which a child of this process follows the same node."""
         return Parent(self._file, self._known)
 
-    def standing(self) -> Standing:
-        """Return the present standing of the parent's node."""
+    def gate_state(self) -> GateState:
+        """Return the present gate state of the parent's node."""
         while self._file.is_open:
-            entry = self._file.read(_STANDING)
+            entry = self._file.read(_GATE_STATE)
             with self._counting:
                 if entry and entry != self._entry:
-                    self._entry, self._known = entry, msgpack.decode(entry, type=Standing)
+                    self._entry, self._known = entry, msgpack.decode(entry, type=GateState)
                 known = self._known
-            if self._file.try_lock(_STANDING, shared=True):  # mutant: dead parent
+            if self._file.try_lock(_GATE_STATE, shared=True):  # mutant: dead parent
                 break
             if entry is not None:  # otherwise the parent is writing it
                 return known
@@ -125,12 +125,12 @@ class Parent:
     def wait_returned(self) -> None:
         """Block briefly while the parent's node expects to be admitted again."""
         deadline_s = BoottimeClock.now_s() + RETURN_S
-        while (standing := self.standing()) != self._awaited:
+        while (gate_state := self.gate_state()) != self._awaited:
             now_s = BoottimeClock.now_s()
-            if not standing.may_be_returning(now_s):
+            if not gate_state.may_be_returning(now_s):
                 return
             if now_s >= deadline_s:  # the parent hangs, which must not delay every operation
-                self._awaited = standing
+                self._awaited = gate_state
             time.sleep(_POLL_S)
 
     def hold(self, behaviour: Behaviour) -> Callable[[], None]:

@@ -18,10 +18,10 @@ from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.snapshot import is_formed
 from peerupgrade.core.raising.bake import GRACE_MS
-from peerupgrade.core.raising.contractions import Clearance, Wait, clearance_of
+from peerupgrade.core.raising.contractions import ContractionLimits, Wait, contraction_limits
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 from peerupgrade.runtime.driving.waiters import finishes_within
-from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.program.databases import Database
 
 _log = logging.getLogger("peerupgrade")
@@ -30,26 +30,28 @@ _PAUSE_S, _PAUSE_MAX_S = 2.0, 60.0
 _REASON_CHARS_MAX = 500
 
 
-async def read_clearance(started: Started, database: Database) -> Clearance:
+async def read_contraction_limits(
+    connected: ConnectedNode, database: Database
+) -> ContractionLimits:
     """Ask the store what may be removed from a database now.
 
     Raises:
         UnavailableError: The store does not answer, or has no cluster.
     """
-    reply = await started.ports.store.call(ReadSnapshot())
+    reply = await connected.ports.store.call(ReadSnapshot())
     if not isinstance(reply, SnapshotRead) or not is_formed(reply.snapshot):
         raise UnavailableError("the store does not say which contractions may run")
-    return clearance_of(reply.snapshot, database.name, database.fingerprint)
+    return contraction_limits(reply.snapshot, database.name, database.fingerprint)
 
 
 class CatchingUp:
-    """Watches the databases of one run of a node."""
+    """Watches the databases of one lifetime of a node."""
 
-    def __init__(self, started: Started, databases: Sequence[Database]) -> None:
-        self._started, self._membership = started, started.core.membership
+    def __init__(self, connected: ConnectedNode, databases: Sequence[Database]) -> None:
+        self._connected, self._membership = connected, connected.core.membership
         self._waits: dict[str, Wait | None] = {}
         for database in databases:
-            started.driver.tasks.keep(partial(self._watch, database))
+            connected.driver.tasks.keep(partial(self._watch, database))
 
     def _situation(self) -> object:
         """Return the parts of the cluster record whose change is a reason to look again."""
@@ -63,13 +65,13 @@ class CatchingUp:
         return self._situation() != situation
 
     async def _watch(self, database: Database) -> None:
-        waiters, retry_s = self._started.waiters, _PAUSE_S
+        waiters, retry_s = self._connected.waiters, _PAUSE_S
         was_down = False
         while True:
             await waiters.until(lambda: self._membership.operating is not None)
             situation = self._situation()
             try:
-                clearance = await read_clearance(self._started, database)
+                limits = await read_contraction_limits(self._connected, database)
             except PeerUpgradeError:
                 was_down = True
                 await asyncio.sleep(_PAUSE_S)
@@ -79,8 +81,8 @@ class CatchingUp:
                 await asyncio.sleep(min(GRACE_MS, self._membership.config.bake_ms) / 1000)
                 continue
             try:
-                wait = await database.catch_up(clearance)
-                pause_s, retry_s = _pause_s(wait, clearance), _PAUSE_S
+                wait = await database.catch_up(limits)
+                pause_s, retry_s = _pause_s(wait, limits), _PAUSE_S
             except Exception as error:  # noqa: BLE001 - migrations may raise anything
                 wait = Wait(_failure(error), needs_operator=True)
                 # Each attempt may lock a table for a moment.
@@ -97,15 +99,15 @@ class CatchingUp:
             _log.log(level, "%s: %s", self._membership.config.id, _text(wait))
         waits = filter(None, self._waits.values())
         worst = max(waits, key=lambda wait: wait.needs_operator, default=Wait(""))
-        self._started.driver.feed(ContractionWaits(_text(worst), worst.needs_operator))
+        self._connected.driver.feed(ContractionWaits(_text(worst), worst.needs_operator))
 
 
-def _pause_s(wait: Wait | None, clearance: Clearance) -> float | None:
+def _pause_s(wait: Wait | None, limits: ContractionLimits) -> float | None:
     """Return the time until the next look. Many members each look less often than a few."""
     if wait is None:
         return None
-    left_s = (wait.until_ms - clearance.now_ms) / 1000
-    return min(left_s if left_s > 0 else _PAUSE_S * max(1, len(clearance.members)), _PAUSE_MAX_S)
+    left_s = (wait.until_ms - limits.now_ms) / 1000
+    return min(left_s if left_s > 0 else _PAUSE_S * max(1, len(limits.members)), _PAUSE_MAX_S)
 
 
 def _text(wait: Wait) -> str:

@@ -39,7 +39,7 @@ from peerupgrade.runtime.life.failed_start import (
     stuck_verification,
 )
 from peerupgrade.runtime.life.wait_notice import PATIENCE_S, WaitNotice
-from peerupgrade.runtime.program.standing import standing_of
+from peerupgrade.runtime.program.gate_state import gate_state_of
 from peerupgrade.settings import Settings
 
 _log = logging.getLogger("peerupgrade")
@@ -288,7 +288,7 @@ class NodeConditions:
         has been sent yet.
         """
         membership = self._core.membership
-        if standing_of(membership).may_be_returning(self._ports.clock.now_s()):
+        if gate_state_of(membership).may_be_returning(self._ports.clock.now_s()):
             await self.wait_returned()
         is_ephemeral = membership.config.ephemeral
 

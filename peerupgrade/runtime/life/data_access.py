@@ -1,4 +1,4 @@
-"""Connects the collections of a node with whichever run is the current one."""
+"""Connects the collections of a node with whichever lifetime is the current one."""
 
 from __future__ import annotations
 
@@ -29,18 +29,18 @@ def data_access(declared: Declaration, process: Process) -> Access:
         if declared.standalone is not None:
             await asyncio.sleep(0)  # as with a server, a loop that polls lets other tasks run
             return declared.standalone.execute(request)
-        started = process.started()
-        return await started.inside(started.ports.store.call(request))
+        connected = process.connected()
+        return await connected.inside(connected.ports.store.call(request))
 
     def current_writer() -> tuple[Origin, Version] | None:
         if declared.standalone is not None:
             return declared.standalone.writer()
-        started = process.started()
+        connected = process.connected()
         # The origin is read first. If the node switches in between, the store refuses the write.
-        membership = started.core.membership
+        membership = connected.core.membership
         origin = membership.origin
-        behaviour = serving_behaviour(membership, started.ports.clock.now_s())
-        is_alive = started.driver.failure is None
+        behaviour = serving_behaviour(membership, connected.ports.clock.now_s())
+        is_alive = connected.driver.failure is None
         if is_alive and (writer := _writer_in_switch(membership)):
             return writer
         return (origin, behaviour.version) if is_alive and behaviour and origin else None
@@ -48,22 +48,22 @@ def data_access(declared: Declaration, process: Process) -> Access:
     def keeps_types() -> bool:
         if declared.standalone is not None:
             return True
-        started = process.run.started
-        record = started.core.membership.record if started is not None else None
+        connected = process.lifetime.connected
+        record = connected.core.membership.record if connected is not None else None
         return record is not None and record.level >= TYPES_LEVEL
 
     async def catch_up(refused: Origin | None, reason: str) -> bool:
-        started = process.started()
-        if process.run.state in (State.FAILED, State.STOPPED):
+        connected = process.connected()
+        if process.lifetime.state in (State.FAILED, State.STOPPED):
             return False
-        return await started.inside(started.conditions.wait_writable(refused, reason))
+        return await connected.inside(connected.conditions.wait_writable(refused, reason))
 
     def obstacle() -> str:
-        membership = process.started().core.membership
-        return masked(membership.store_failure) or process.run.standing.reason
+        membership = process.connected().core.membership
+        return masked(membership.store_failure) or process.lifetime.gate_state.reason
 
     def registered(collection: str, version: Version) -> None:
-        process.run.format_registered(collection, version)
+        process.lifetime.format_registered(collection, version)
 
     latency = declared.application.latency
     return Access(
@@ -80,8 +80,8 @@ def data_access(declared: Declaration, process: Process) -> Access:
 
 
 def _is_outage(process: Process) -> bool:
-    membership = process.started().core.membership
-    return process.run.state is State.RUNNING and needs_only_store(membership)
+    membership = process.connected().core.membership
+    return process.lifetime.state is State.RUNNING and needs_only_store(membership)
 
 
 def _writer_in_switch(membership: Membership) -> tuple[Origin, Version] | None:

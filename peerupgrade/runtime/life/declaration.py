@@ -29,7 +29,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.forks import servers
-from peerupgrade.runtime.life.startup import Startup
+from peerupgrade.runtime.life.application_startup import ApplicationStartup
 from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.answers import Answers
 from peerupgrade.runtime.program.application import Application
@@ -76,7 +76,7 @@ class Role:
 
 
 class Declaration:
-    """The settings, callbacks and role of a node, from which each of its runs is built.
+    """The settings, callbacks and role of a node, from which each of its lifetimes is built.
 
     Attributes:
         settings: The settings, with the present name if the node is ephemeral.
@@ -98,7 +98,7 @@ class Declaration:
             settings.name, settings.cluster, self.parse, self.config.installed
         )
         self.role = Role()
-        self.startup, self.answers = Startup(), Answers()
+        self.startup, self.answers = ApplicationStartup(), Answers()
         self.before_start: list[Callable[[], Awaitable[None]]] = []
         self.after_input: list[Callable[[], None]] = []
         self.standalone: Standalone | None = None
@@ -117,12 +117,14 @@ class Declaration:
                 "This node is standalone: it joins no cluster, all its gates are open, and its"
                 " collections are in memory. Never use the setting standalone in production."
             )
-        self.config = _config(self.run_settings, self.versions.scheme)
+        self.config = _config(self.effective_settings, self.versions.scheme)
 
     @property
-    def run_settings(self) -> Settings:
+    def effective_settings(self) -> Settings:
         """The settings that are in effect; a standalone node ignores most of the given ones."""
-        return self.standalone.run_settings(self.settings) if self.standalone else self.settings
+        return (
+            self.standalone.effective_settings(self.settings) if self.standalone else self.settings
+        )
 
     def parse(self, version: str) -> Version:
         """Parse a version by the node's present scheme."""
@@ -165,7 +167,7 @@ class Declaration:
 
     async def make_core(self, ports: Ports) -> NodeCore:
         """Return a new core for a node that has opened these ports."""
-        settings, application, role = self.run_settings, self.application, self.role
+        settings, application, role = self.effective_settings, self.application, self.role
         gossiping = await self._gossip_config(ports.transport)
         callbacks = self.callbacks()
         has_startup = self.startup.is_expected

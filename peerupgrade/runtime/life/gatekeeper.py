@@ -17,16 +17,16 @@ from peerupgrade.core.membership.serving import (
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.errors import SuspendedError, UnavailableError
 from peerupgrade.runtime.forks.family import Parent
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.lifetime import Lifetime
 from peerupgrade.runtime.life.process import Process
-from peerupgrade.runtime.life.run import Run
-from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.life.states import State
+from peerupgrade.runtime.program.gate_state import NOT_STARTED, STOPPING, GateState
 from peerupgrade.runtime.program.guards import (
     Guards,
     Operation,
 )
-from peerupgrade.runtime.program.standing import NOT_STARTED, STOPPING, Standing
 
 _log = logging.getLogger("peerupgrade")
 
@@ -38,26 +38,28 @@ class Gatekeeper:
 
     def __init__(self, declared: Declaration, process: Process) -> None:
         self._declared, self._process = declared, process
-        self._warned_in: Run | None = None
+        self._warned_in: Lifetime | None = None
 
-    def standing(self) -> Standing:
-        """Return the standing by which gates answer."""
+    def gate_state(self) -> GateState:
+        """Return the gate state by which gates answer."""
         self._declared.startup.has_asked = True
         self._process.prepare(is_gate=True)
-        return self._process.standing()
+        return self._process.gate_state()
 
     def behaviour(self) -> Behaviour | None:
         """Return the behaviour of the program now; None if it may not serve."""
-        return self.standing().behaviour(self._process.run.guards.now_s())
+        return self.gate_state().behaviour(self._process.lifetime.guards.now_s())
 
     def is_active(self, wanted: Version, *, provisional: bool, fallback: bool | None) -> bool:
         """Answer a gate."""
-        behaviour = self._process.run.guards.current
+        behaviour = self._process.lifetime.guards.current
         if behaviour is None:
-            standing = self.standing()
-            behaviour = standing.behaviour(self._process.run.guards.now_s()) or standing.last
-            if not standing.is_running and standing.reason != STOPPING:
-                self._warn_of_fixed_answers(standing)
+            gate_state = self.gate_state()
+            behaviour = (
+                gate_state.behaviour(self._process.lifetime.guards.now_s()) or gate_state.last
+            )
+            if not gate_state.is_running and gate_state.reason != STOPPING:
+                self._warn_of_fixed_answers(gate_state)
         if behaviour is None or behaviour == UNKNOWN:
             return self._declared.settings.ephemeral and self._answer_unknown(wanted, fallback)
         newest = behaviour.provisional if provisional else None
@@ -76,12 +78,12 @@ class Gatekeeper:
             hint=f"start it and its store, or write is_active({wanted.text!r}, fallback=False)",
         )
 
-    def _warn_of_fixed_answers(self, standing: Standing) -> None:
-        run, name = self._process.run, self._declared.settings.name
-        if run is self._warned_in or run.state not in (State.NEW, State.FAILED):
+    def _warn_of_fixed_answers(self, gate_state: GateState) -> None:
+        lifetime, name = self._process.lifetime, self._declared.settings.name
+        if lifetime is self._warned_in or lifetime.state not in (State.NEW, State.FAILED):
             return
-        self._warned_in = run
-        if standing == NOT_STARTED:
+        self._warned_in = lifetime
+        if gate_state == NOT_STARTED:
             _log.warning(
                 "node %s was not started in this process, so `is_active` is False whatever the"
                 " cluster acts at: start the node first, or run an agent beside the program",
@@ -91,7 +93,7 @@ class Gatekeeper:
             _log.warning(
                 "Node %s no longer follows its cluster, because %s. `is_active` keeps its last"
                 " answers here, so restart this process.",
-                *(name, standing.reason),
+                *(name, gate_state.reason),
             )
 
     async def wait_returned(self) -> None:
@@ -110,18 +112,20 @@ class Gatekeeper:
         elif returning is not None and returning.loop is not running_loop():
             returning.inside_sync(returning.conditions.wait_returned())
 
-    def _returning(self) -> Started | Parent | None:
+    def _returning(self) -> ConnectedNode | Parent | None:
         """Return whom a new operation should first wait for, because a lease has just ended."""
         process = self._process
         process.prepare()
-        guards, started = process.run.guards, process.run.started
-        if guards.current is not None or not process.standing().may_be_returning(guards.now_s()):
+        guards, connected = process.lifetime.guards, process.lifetime.connected
+        if guards.current is not None or not process.gate_state().may_be_returning(guards.now_s()):
             return None
-        return process.followed or (started if started and started.loop.is_running() else None)
+        return process.followed or (
+            connected if connected and connected.loop.is_running() else None
+        )
 
     def begin_if_steady(self, name: str) -> tuple[Guards, Operation] | None:
         """Do the same as `begin` if the node serves normally; otherwise return None."""
-        guards = self._process.run.guards
+        guards = self._process.lifetime.guards
         operation = guards.begin_if_steady(name)
         return None if operation is None else (guards, operation)
 
@@ -132,23 +136,23 @@ class Gatekeeper:
             SuspendedError: The node may not serve.
         """
         process = self._process
-        guards, self._declared.startup.has_asked = process.run.guards, True
+        guards, self._declared.startup.has_asked = process.lifetime.guards, True
         while True:
             outer, parent = guards.current, process.followed
             behaviour = outer or self._admitted_behaviour()
             operation = guards.begin(behaviour, name, parent.hold(behaviour) if parent else None)
             # The node may have switched meanwhile, without waiting for this operation.
-            standing = process.standing()
-            is_current = standing.is_running and standing.behaviour(guards.now_s()) == behaviour
+            gate_state = process.gate_state()
+            is_current = gate_state.is_running and gate_state.behaviour(guards.now_s()) == behaviour
             if outer or is_current:  # mutant: guard race
                 return guards, operation
             guards.end(operation)
 
     def _admitted_behaviour(self) -> Behaviour:
-        standing = self._process.standing()
-        behaviour = standing.behaviour(self._process.run.guards.now_s())
-        if behaviour is None or not standing.is_running:
+        gate_state = self._process.gate_state()
+        behaviour = gate_state.behaviour(self._process.lifetime.guards.now_s())
+        if behaviour is None or not gate_state.is_running:
             name = self._declared.settings.name
-            hint = _IF_NOT_STARTED if standing == NOT_STARTED else ""
-            raise SuspendedError(f"node {name!r} does not operate: {standing.reason}", hint=hint)
+            hint = _IF_NOT_STARTED if gate_state == NOT_STARTED else ""
+            raise SuspendedError(f"node {name!r} does not operate: {gate_state.reason}", hint=hint)
         return behaviour

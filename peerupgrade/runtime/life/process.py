@@ -1,18 +1,19 @@
-"""Keeps the current run of a node in this process, and replaces it after a stop or a fork.
+"""Keeps the current lifetime of a node in this process, and replaces it after a stop or a fork.
 
-Theory of operation: only the forking thread survives a fork, so the child's copy of the run is
+Theory of operation: only the forking thread survives a fork, so the child's copy of the lifetime is
 useless, and some of its locks may be held for ever. A handler for forks therefore gives the child a
-new run at once, which is not started. Nothing else checks which process it is in.
+new lifetime at once, which is not started. Nothing else checks which process it is in.
 
-Until that run starts, the child follows its parent's node (`forks/family.py`). It starts by itself
-only if the node is ephemeral and ran in a thread, and only when following is not enough: the child
-needs the store, has callbacks that must run in each process, or its parent has ended or hangs.
-The callbacks of an asyncio program never move to a child, because they use the parent's sockets.
+Until that lifetime starts, the child follows its parent's node (`forks/family.py`). It starts by
+itself only if the node is ephemeral and ran in a thread, and only when following is not enough: the
+child needs the store, has callbacks that must run in each process, or its parent has ended or
+hangs. The callbacks of an asyncio program never move to a child, because they use the parent's
+sockets.
 
 uWSGI forks in a way that no thread is safe from. There, the first start is put off until after the
 fork (`forks/servers.py`).
 
-A standalone node answers without a run (`standalone.py`), so its children follow nobody.
+A standalone node answers without a lifetime (`standalone.py`), so its children follow nobody.
 """
 
 from __future__ import annotations
@@ -28,12 +29,12 @@ from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.forks.family import Children, Parent
 from peerupgrade.runtime.forks.fork_memory import ForkMemory
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.lifetime import Lifetime
 from peerupgrade.runtime.life.node_thread import NodeThread
-from peerupgrade.runtime.life.run import Run
-from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.life.states import State
-from peerupgrade.runtime.program.standing import NOT_STARTED, Standing
+from peerupgrade.runtime.program.gate_state import NOT_STARTED, GateState
 
 _processes: WeakSet[Process] = WeakSet()
 
@@ -42,7 +43,7 @@ class Process:
     """The life of one node in this process.
 
     Args:
-        declared: What each run is built from.
+        declared: What each lifetime is built from.
         start: Starts the node in the running event loop, and waits until it may serve.
     """
 
@@ -52,24 +53,24 @@ class Process:
         _processes.add(self)
 
     def reset(self) -> None:
-        """Forget all runs and forks of a node that does not run."""
+        """Forget all lifetimes and forks of a node that does not run."""
         declared, has_followers = self._declared, self._has_followers
         self._memory = ForkMemory() if has_followers and declared.settings.ephemeral else None
         self._children = Children() if has_followers else None  # a pool may fork before the start
         self._parent: Parent | None = None
         self._starts_on_use = False
         self._claiming = unpatched("_thread", "allocate_lock")()
-        self.run = Run(declared, self._memory)
+        self.lifetime = Lifetime(declared, self._memory)
 
     @property
     def _has_followers(self) -> bool:
         return IS_POSIX and self._declared.standalone is None
 
-    # --- which run --------------------------------------------------------------------------------
+    # --- which lifetime ---------------------------------------------------------------------------
 
     def after_fork(self) -> None:
-        """In a forked child, replace the run that belongs to the parent."""
-        inherited = self.run
+        """In a forked child, replace the lifetime that belongs to the parent."""
+        inherited = self.lifetime
         if self._declared.standalone is not None:
             self._declared.standalone.renew_lock()
         elif inherited.thread is not None and self._declared.settings.ephemeral:
@@ -79,7 +80,7 @@ class Process:
             self._declared.startup.forget()
         self._become_child()
         self._claiming = unpatched("_thread", "allocate_lock")()
-        self.run = Run(self._declared, self._memory, self._parent)  # mutant: fork run
+        self.lifetime = Lifetime(self._declared, self._memory, self._parent)  # mutant: fork run
 
     def _become_child(self) -> None:
         if self._children is not None:
@@ -88,38 +89,40 @@ class Process:
             self._parent = self._parent.forked()
         self._children = None
 
-    def _next_run(self) -> Run:
-        """Return the run for a start: the current one, unless that has ended."""
-        run = self.run
-        if run.is_spent:
-            if run.thread is not None:
-                run.thread.close()
-            self.run = Run(self._declared, self._memory, self._parent, run.standing)
-        return self.run
+    def _next_lifetime(self) -> Lifetime:
+        """Return the lifetime for a start: the current one, unless that has ended."""
+        lifetime = self.lifetime
+        if lifetime.is_spent:
+            if lifetime.thread is not None:
+                lifetime.thread.close()
+            self.lifetime = Lifetime(
+                self._declared, self._memory, self._parent, lifetime.gate_state
+            )
+        return self.lifetime
 
     @property
     def followed(self) -> Parent | None:
-        """The parent whose node answers for this process, or None if its own run does."""
-        run, parent = self.run, self._parent
-        if parent is None or run.state is State.NEW or run.state is State.STARTING:
+        """The parent whose node answers for this process, or None if its own lifetime does."""
+        lifetime, parent = self.lifetime, self._parent
+        if parent is None or lifetime.state is State.NEW or lifetime.state is State.STARTING:
             return parent
-        thread = run.thread
+        thread = lifetime.thread
         is_starting = thread is not None and not thread.started.done()
-        return parent if is_starting and parent.standing().is_running else None
+        return parent if is_starting and parent.gate_state().is_running else None
 
     @property
     def is_running(self) -> bool:
         """True if the node runs here or in the parent, or will start when it is used."""
-        if self.run.state not in (State.NEW, State.STOPPED) or self._starts_on_use:
+        if self.lifetime.state not in (State.NEW, State.STOPPED) or self._starts_on_use:
             return True
-        return (parent := self.followed) is not None and parent.standing().is_running
+        return (parent := self.followed) is not None and parent.gate_state().is_running
 
-    def standing(self) -> Standing:
-        """Return the standing of the node that answers for this process."""
+    def gate_state(self) -> GateState:
+        """Return the gate state of the node that answers for this process."""
         if self._declared.standalone is not None:
-            return self._declared.standalone.standing()
+            return self._declared.standalone.gate_state()
         parent = self.followed
-        return self.run.standing if parent is None else parent.standing()
+        return self.lifetime.gate_state if parent is None else parent.gate_state()
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -127,9 +130,9 @@ class Process:
         """Start the node in the running event loop."""
         if self._has_followers and (self._children is None or not self._children.file.is_open):
             self._children = Children()
-        run = self._next_run()
-        self._starts_on_use &= run.thread is not None  # otherwise the program has taken charge
-        await run.start(self._children)
+        lifetime = self._next_lifetime()
+        self._starts_on_use &= lifetime.thread is not None  # otherwise the program has taken charge
+        await lifetime.start(self._children)
 
     def start_in_thread(self) -> None:
         """Start the node in a thread, unless it runs already; see `Node.start_in_thread`."""
@@ -138,18 +141,18 @@ class Process:
         if servers.is_before_uwsgi_fork():  # mutant: uwsgi
             self._starts_on_use = standalone is None  # in case the application replaces the hook
             self._become_child()
-            self.run = Run(self._declared, self._memory, self._parent)
+            self.lifetime = Lifetime(self._declared, self._memory, self._parent)
             servers.start_in_uwsgi_workers(self._begin_thread)
-        elif ephemeral or self.followed is None or not self.standing().is_running:
+        elif ephemeral or self.followed is None or not self.gate_state().is_running:
             self._start_thread()
 
     def _begin_thread(self) -> Future[None] | None:
         """Begin the start in a thread, and return its outcome; None if one has begun already."""
         with self._claiming:  # mutant: fork lock
-            run = self._next_run()
-            if run.thread is not None or run.state is not State.NEW:
+            lifetime = self._next_lifetime()
+            if lifetime.thread is not None or lifetime.state is not State.NEW:
                 return None
-            run.thread = thread = NodeThread()
+            lifetime.thread = thread = NodeThread()
         thread.begin(self._start)
         return thread.started
 
@@ -157,7 +160,7 @@ class Process:
         """Start the thread once. Later callers wait for that start only with `joins_wait`."""
         if (own := self._begin_thread()) is not None:
             result_of(own)
-        thread = self.run.thread
+        thread = self.lifetime.thread
         if thread is None or thread.is_caller:
             return
         if joins_wait:  # with a limit, because a callback of the start may wait for this thread
@@ -168,26 +171,26 @@ class Process:
 
     def stop_thread(self) -> None:
         """Stop a node that runs in a thread of this process, and wait for the thread."""
-        run, thread = self.run, self.run.thread
+        lifetime, thread = self.lifetime, self.lifetime.thread
         if thread is None:
             return
-        if run.started is not None and thread.started.done() and not thread.ended.done():
-            result_of(asyncio.run_coroutine_threadsafe(run.stop(), run.started.loop))
+        if lifetime.connected is not None and thread.started.done() and not thread.ended.done():
+            result_of(asyncio.run_coroutine_threadsafe(lifetime.stop(), lifetime.connected.loop))
         thread.close()
         wait_done(thread.ended)
-        if run.state is State.STOPPED:
-            run.thread = None
+        if lifetime.state is State.STOPPED:
+            lifetime.thread = None
 
     def startup_changed(self) -> None:
         """Tell the node at once, if it runs, what is now known of the application's startup."""
-        if self.run.watch is not None:
-            self.run.watch.update()
+        if self.lifetime.watch is not None:
+            self.lifetime.watch.update()
 
     async def announce_end(self) -> None:
         """Tell the store that the process was asked to end, so that this is no crash."""
-        run = self.run
-        if run.watch is not None and run.state is State.RUNNING:
-            await run.in_own_loop(run.watch.announce_end())
+        lifetime = self.lifetime
+        if lifetime.watch is not None and lifetime.state is State.RUNNING:
+            await lifetime.in_own_loop(lifetime.watch.announce_end())
 
     # --- use --------------------------------------------------------------------------------------
 
@@ -199,7 +202,9 @@ class Process:
         Raises:
             PeerUpgradeError: The start has failed. The next use tries again.
         """
-        if not self._starts_on_use or (self.run.thread is not None and self.run.thread.is_caller):
+        if not self._starts_on_use or (
+            self.lifetime.thread is not None and self.lifetime.thread.is_caller
+        ):
             return
         if servers.is_before_uwsgi_fork():
             raise ConfigError(
@@ -207,25 +212,25 @@ class Process:
                 " uWSGI has forked its workers",
                 hint=f"{servers.LAZY_APPS}, or use the node only in requests",
             )
-        standing = self.standing()
+        gate_state = self.gate_state()
         # A parent that has not even noticed the end of its lease hangs, and may miss a raise.
-        is_awake = self.run.guards.now_s() < standing.lease_until_s  # mutant: hanging parent
-        is_told = self.followed is not None and standing.is_running
+        is_awake = self.lifetime.guards.now_s() < gate_state.lease_until_s  # mutant: hanging parent
+        is_told = self.followed is not None and gate_state.is_running
         can_follow = is_told and is_awake
         if needs_store or not can_follow or self._declared.application.has_process_callbacks:
             self._start_thread(joins_wait=not (is_gate and is_told))
 
-    def started(self) -> Started:
-        """Return the connections of this process's own run.
+    def connected(self) -> ConnectedNode:
+        """Return the connections of this process's own lifetime.
 
         Raises:
             UnavailableError: The node was not started in this process.
         """
         self.prepare(needs_store=True)
-        started, name = self.run.started, self._declared.settings.name
-        if started is not None:
-            return started
-        if self.followed is not None and self.standing() != NOT_STARTED:
+        connected, name = self.lifetime.connected, self._declared.settings.name
+        if connected is not None:
+            return connected
+        if self.followed is not None and self.gate_state() != NOT_STARTED:
             raise UnavailableError(
                 f"node {name!r} runs in the process from which this one was forked, so only gates"
                 " and guards work here",

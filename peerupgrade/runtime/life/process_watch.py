@@ -26,9 +26,9 @@ from peerupgrade.core.model.snapshot import is_formed
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.life.application_startup import SLOW_S, possible_need
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
-from peerupgrade.runtime.life.started import Started
-from peerupgrade.runtime.life.startup import SLOW_S, possible_need
 
 _log = logging.getLogger("peerupgrade")
 
@@ -42,14 +42,14 @@ _LETS_GO = {
 
 
 class ProcessWatch:
-    """Watches the process during one run of its node."""
+    """Watches the process during one lifetime of its node."""
 
-    def __init__(self, declared: Declaration, started: Started) -> None:
+    def __init__(self, declared: Declaration, connected: ConnectedNode) -> None:
         self._declared, self._startup = declared, declared.startup
-        self._started, self._membership = started, started.core.membership
+        self._connected, self._membership = connected, connected.core.membership
         self._is_timed = self._is_ending = False
         self._next_look_s = self._counted_s = -inf
-        self._is_starting = started.core.supervision is not None
+        self._is_starting = connected.core.supervision is not None
         self._membership.process = self._report()  # for the admission
 
     @property
@@ -61,16 +61,16 @@ class ProcessWatch:
         """Call `update` now and then. The master's heartbeats make a timer unnecessary."""
         if self._membership.now_s >= self._next_look_s:
             self._next_look_s = self._membership.now_s + _LOOK_S
-            self._started.loop.call_soon(self.update)
+            self._connected.loop.call_soon(self.update)
 
     def update(self) -> None:
         """Tell the node what has changed. Any thread may call this."""
-        driver, startup = self._started.driver, self._startup
+        driver, startup = self._connected.driver, self._startup
         if driver.stopped.is_set():
             return
-        if running_loop() is not self._started.loop:
+        if running_loop() is not self._connected.loop:
             with suppress(RuntimeError):  # the loop has just ended
-                self._started.loop.call_soon_threadsafe(self.update)
+                self._connected.loop.call_soon_threadsafe(self.update)
             return
         self._is_ending &= not startup.is_pending
         if (report := self._report()) != self._membership.process:
@@ -86,7 +86,7 @@ class ProcessWatch:
             driver.tasks.keep(self._time_startup)
 
     def _report(self) -> ProcessReport:
-        told, now_s = self._membership.process, self._started.ports.clock.now_s()
+        told, now_s = self._membership.process, self._connected.ports.clock.now_s()
         failed, answered = self._declared.answers.failures(now_s)
         if failed and told.failed and now_s < self._counted_s + _RECOUNT_S:
             failed, answered = told.failed, told.answered
@@ -99,7 +99,7 @@ class ProcessWatch:
 
     async def _time_startup(self) -> None:
         startup, membership = self._startup, self._membership
-        await self._started.waiters.until(lambda: membership.operating is not None)
+        await self._connected.waiters.until(lambda: membership.operating is not None)
         await asyncio.sleep(SLOW_S / 2)
         startup.has_asked = False  # many startups ask once, and do not wait for another answer
         await asyncio.sleep(SLOW_S / 2)
@@ -125,7 +125,7 @@ class ProcessWatch:
         startup, found = self._startup, None
         if startup.need is not StartupNeed.RAISE:
             with suppress(PeerUpgradeError):
-                reply = await self._started.ports.store.call(ReadSnapshot())
+                reply = await self._connected.ports.store.call(ReadSnapshot())
                 if isinstance(reply, SnapshotRead) and is_formed(reply.snapshot):
                     watches = startup.has_asked or self._declared.application.switches.tell_program
                     found = possible_need(reply.snapshot, watches_version=watches)
@@ -141,7 +141,7 @@ class ProcessWatch:
             watch_exits()
         return before_termination(
             lambda: asyncio.run_coroutine_threadsafe(
-                self._terminated(are_children_idle), self._started.loop
+                self._terminated(are_children_idle), self._connected.loop
             )
         )
 
@@ -162,16 +162,16 @@ class ProcessWatch:
             return
         await self._wait_briefly(lambda: leave_of(membership) is not None)
         if (leave := leave_of(membership)) and membership.store_failed_s is None:
-            if not self._started.conditions.is_stopping:
-                self._started.driver.stopped.set()  # or it would miss its membership, and rejoin
-            await self._started.ports.store.call(replace(leave, has_failed=self.has_failed))
+            if not self._connected.conditions.is_stopping:
+                self._connected.driver.stopped.set()  # or it would miss its membership, and rejoin
+            await self._connected.ports.store.call(replace(leave, has_failed=self.has_failed))
 
     async def _wait_briefly(self, reached: Callable[[], bool]) -> None:
         def is_over() -> bool:
             is_down = self._membership.store_failed_s is not None
-            return reached() or is_down or self._started.driver.stopped.is_set()
+            return reached() or is_down or self._connected.driver.stopped.is_set()
 
-        await finishes_within(self._started.waiters.until(is_over), _REPORT_S)
+        await finishes_within(self._connected.waiters.until(is_over), _REPORT_S)
 
 
 def leave_of(membership: Membership) -> Leave | None:

@@ -10,7 +10,7 @@ from peerupgrade.core.messages.inputs import (
     Stop,
 )
 from peerupgrade.runtime.driving.waiters import finishes_within
-from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.program.guards import (
     Guards,
 )
@@ -23,12 +23,18 @@ _log = logging.getLogger("peerupgrade")
 _HURRIED_S, _LAST_TRY_S = 2.0, 0.25
 
 
-async def sign_off(started: Started, guards: Guards, settings: Settings, stop: Stop) -> None:
+async def sign_off(
+    connected: ConnectedNode, guards: Guards, settings: Settings, stop: Stop
+) -> None:
     """Wait for running hooks and operations, then leave the cluster or report the node as away.
 
     All of that together may take `stop_timeout_s`.
     """
-    driver, membership, now_s = started.driver, started.core.membership, started.ports.clock.now_s
+    driver, membership, now_s = (
+        connected.driver,
+        connected.core.membership,
+        connected.ports.clock.now_s,
+    )
     deadline_s = now_s() + settings.stop_timeout_s
     await finishes_within(driver.runner.finish_hook_thread(), settings.stop_timeout_s)
     driver.feed(Resign())
@@ -48,7 +54,7 @@ async def sign_off(started: Started, guards: Guards, settings: Settings, stop: S
         def is_decided() -> bool:
             return driver.stopped.is_set() or membership.store_failed_s is not None
 
-        await finishes_within(started.waiters.until(is_decided), _HURRIED_S)
+        await finishes_within(connected.waiters.until(is_decided), _HURRIED_S)
         await finishes_within(driver.wait_stopped(), _LAST_TRY_S)
         if membership.store_failed_s is not None:
             _log.info("%s: The store is down, so this node stops without leaving.", settings.name)

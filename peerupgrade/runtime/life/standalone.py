@@ -1,11 +1,12 @@
 """A node without a cluster, for tests and laptops. Other nodes never load this module.
 
 Theory of operation: tests use a node before its start, after its stop, and from many threads and
-event loops. So gates, guards and collections do not depend on a run here. The `Standalone` object
-answers them, and lives as long as the node.
+event loops. So gates, guards and collections do not depend on a lifetime here. The `Standalone`
+object answers them, and lives as long as the node.
 
-A start is still a real one, so that callbacks run as in production. Each run forms a new cluster of
-one member in a store of its own in memory, which has nothing to wait for and no release to refuse.
+A start is still a real one, so that callbacks run as in production. Each lifetime forms a new
+cluster of one member in a store of its own in memory, which has nothing to wait for and no release
+to refuse.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
 from peerupgrade.runtime.driving.driver import Ports
-from peerupgrade.runtime.program.standing import Standing
+from peerupgrade.runtime.program.gate_state import GateState
 from peerupgrade.settings import DECLARED, VERSION, Settings
 
 _T = TypeVar("_T")
@@ -62,10 +63,10 @@ class Standalone:
         """The version by which gates answer, and in whose format records are written."""
         return self.installed if self.pinned is None else self.pinned
 
-    def standing(self) -> Standing:
-        """Return the standing of a node that always serves."""
+    def gate_state(self) -> GateState:
+        """Return the gate state of a node that always serves."""
         now = Behaviour(self.version)
-        return Standing(is_running=True, reason="", acting=str(now.version), last=now, serving=now)
+        return GateState(is_running=True, reason="", acting=str(now.version), last=now, serving=now)
 
     def writer(self) -> tuple[Origin, Version]:
         """Return what `Access.current_writer` describes."""
@@ -77,7 +78,7 @@ class Standalone:
             return execute(self._documents, request, unix_ms(), identity="")[0]
 
     def status(self, name: str) -> NodeStatus:
-        """Return the status of the node while it has no run."""
+        """Return the status of the node while it has no lifetime."""
         return NodeStatus(
             name=name,
             state=NodeState.OPERATING,
@@ -107,8 +108,8 @@ class Standalone:
         return result_of(ThreadPerCall(1).submit(lambda: context.run(asyncio.run, work)))
 
     @staticmethod
-    def run_settings(given: Settings) -> Settings:
-        """Return the settings of a run: the given ones, without those that concern a cluster."""
+    def effective_settings(given: Settings) -> Settings:
+        """Return the given settings, without those that concern a cluster."""
         versions = [name for name, declared in DECLARED.items() if declared.group == VERSION]
         kept = ("cluster", "zone", "labels", "stop_timeout_s", *versions)
         values = {name: getattr(given, name) for name in kept}
@@ -118,7 +119,7 @@ class Standalone:
     @staticmethod
     @asynccontextmanager
     async def connect(*_unused: object) -> AsyncIterator[tuple[Ports, Sequence[RedisLink]]]:
-        """Open the ports of a run, all of which are new and in memory."""
+        """Open the ports of a lifetime, all of which are new and in memory."""
         memory = MemoryCluster()
         ports = Ports(
             store=memory.store(),

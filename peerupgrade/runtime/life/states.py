@@ -1,12 +1,12 @@
-"""The states of a run, which is one start of a node in one process.
+"""The states of a lifetime, which is one start of a node in one process.
 
     NEW ---> STARTING ---> RUNNING -----------> STOPPING ---> STOPPED
                 |             '---> FAILED ------'               ^
                 '------------------------------------------------'
 
-No arrow leads back: a restart or a fork makes a new run. Operations begin only in RUNNING, or in a
-forked process that follows its parent. Whether a running node may serve is another question, which
-the core answers (`core/membership/serving.py`).
+No arrow leads back: a restart or a fork makes a new lifetime. Operations begin only in RUNNING, or
+in a forked process that follows its parent. Whether a running node may serve is another question,
+which the core answers (`core/membership/serving.py`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from enum import Enum, auto
 
 
 class State(Enum):
-    """How far a run has come."""
+    """How far a lifetime has come."""
 
     NEW = auto()
     STARTING = auto()  # it opens its connections
@@ -26,7 +26,7 @@ class State(Enum):
 
 
 class Trigger(Enum):
-    """What can happen to a run."""
+    """What can happen to a lifetime."""
 
     START = auto()
     CONNECTED = auto()

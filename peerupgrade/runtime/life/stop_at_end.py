@@ -64,7 +64,7 @@ class StopAtEnd:
     def disown(self) -> None:
         """Keep a forked process from stopping its parent's node at its exit.
 
-        The exit handler stays registered, and so keeps the inherited run from being collected.
+        The exit handler stays registered, and so keeps the inherited lifetime from being collected.
         Closing its sockets here would remove them from the selector that both processes share.
         """
         self._is_dismissed = True

@@ -1,8 +1,8 @@
 """Logs an error for a hook or format that was registered after its upgrade had gone by.
 
 A program registers the same things at every start, so most of them belong to upgrades of the past.
-One is too late only if its upgrade happened during this run, and the store shows the work undone.
-That takes a request, so the error cannot be raised to the caller.
+One is too late only if its upgrade happened during this lifetime, and the store shows the work
+undone. That takes a request, so the error cannot be raised to the caller.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import PeerUpgradeError
-from peerupgrade.runtime.life.started import Started
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 
 _log = logging.getLogger("peerupgrade")
 
@@ -31,17 +31,17 @@ _REMEDY = (
 
 
 async def report_missed_hook(
-    started: Started, first: Callable[[], ClusterRecord | None], hook: HookState
+    connected: ConnectedNode, first: Callable[[], ClusterRecord | None], hook: HookState
 ) -> None:
     """Wait until a hook's time is over, and log an error unless it has run.
 
-    `first` returns the record with which the run has begun.
+    `first` returns the record with which the lifetime has begun.
     """
-    membership = started.core.membership
-    await started.waiters.until(lambda: _has_passed(membership.record, hook.phase, hook.version))
+    membership = connected.core.membership
+    await connected.waiters.until(lambda: _has_passed(membership.record, hook.phase, hook.version))
     if _has_passed(first(), hook.phase, hook.version):
         return
-    if hook.key not in (await _snapshot(started)).steps:
+    if hook.key not in (await _snapshot(connected)).steps:
         _log.error(
             "%s: The hook %r for %s was registered too late. The upgrade has gone on without it, so"
             " do its work by hand. %s",
@@ -50,13 +50,13 @@ async def report_missed_hook(
 
 
 async def report_missed_format(
-    started: Started, first: ClusterRecord | None, collection: str, version: Version
+    connected: ConnectedNode, first: ClusterRecord | None, collection: str, version: Version
 ) -> None:
     """Log an error if the conversion to a format is over, and has left older records."""
-    membership, phase = started.core.membership, HookPhase.MIGRATION
+    membership, phase = connected.core.membership, HookPhase.MIGRATION
     if _has_passed(first, phase, version) or not _has_passed(membership.record, phase, version):
         return
-    view = (await _snapshot(started)).whole_collections.get(collection)
+    view = (await _snapshot(connected)).whole_collections.get(collection)
     stored = (
         format_version(membership.config.scheme, name) for name in (view.counts if view else ())
     )
@@ -75,9 +75,9 @@ def _has_passed(record: ClusterRecord | None, phase: str, version: Version) -> b
     return reached is not None and reached >= version
 
 
-async def _snapshot(started: Started) -> Snapshot:
+async def _snapshot(connected: ConnectedNode) -> Snapshot:
     while True:
         with suppress(PeerUpgradeError):
-            if isinstance(reply := await started.ports.store.call(ReadSnapshot()), SnapshotRead):
+            if isinstance(reply := await connected.ports.store.call(ReadSnapshot()), SnapshotRead):
                 return reply.snapshot
         await asyncio.sleep(_RETRY_S)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.contractions import Clearance, Wait
+from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 
 
 class Database(Protocol):
@@ -25,7 +25,7 @@ class Database(Protocol):
         `acting` is None if the node serves without knowing the acting version.
         """
 
-    async def catch_up(self, clearance: Clearance) -> Wait | None:
+    async def catch_up(self, limits: ContractionLimits) -> Wait | None:
         """Run the due contractions that are allowed. Several members may do so at the same time.
 
         Returns:

@@ -19,7 +19,7 @@ from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Behaviour
-from peerupgrade.runtime.program.standing import Standing
+from peerupgrade.runtime.program.gate_state import GateState
 
 _POLL_S = 0.05
 _ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
@@ -113,17 +113,17 @@ class Guards:
         self.now_s, self._are_children_drained = now_s, are_children_drained
         self._loop = asyncio.get_running_loop()
 
-    def follow(self, standing: Standing, scheme: Scheme) -> None:
-        """Update the caches for the node's present standing."""
-        behaviour, steady = standing.serving, self.steady
+    def follow(self, gate_state: GateState, scheme: Scheme) -> None:
+        """Update the caches for the node's present gate state."""
+        behaviour, steady = gate_state.serving, self.steady
         # Unless both are the same, the answers would change when the lease ends.
-        is_lasting = behaviour == standing.last and standing.returns_until_s == -inf
-        if behaviour is None or not is_lasting or not standing.is_running:
+        is_lasting = behaviour == gate_state.last and gate_state.returns_until_s == -inf
+        if behaviour is None or not is_lasting or not gate_state.is_running:
             self.steady = None
         elif steady and steady.gates.behaviour == behaviour and steady.gates.scheme is scheme:
-            steady.until_s = standing.lease_until_s
+            steady.until_s = gate_state.lease_until_s
         else:
-            self.steady = Steady(Gates(behaviour, scheme), standing.lease_until_s)
+            self.steady = Steady(Gates(behaviour, scheme), gate_state.lease_until_s)
 
     def gates(self) -> Gates | None:
         """Return the cached answers that apply to the caller, or None if there are none."""

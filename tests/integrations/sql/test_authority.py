@@ -440,10 +440,10 @@ async def test_the_cluster_is_asked_again_after_the_comparison(shop, event, monk
             await contractor.node.operations.submit(SetHold("test", "wait"))
         else:
             shop.cluster.cut_off("a")
-        return await contractor.clearance()
+        return await contractor.limits()
 
     shop.project.change(CENTS)
-    monkeypatch.setattr(Contractor, "clearance", interfere)
+    monkeypatch.setattr(Contractor, "limits", interfere)
     await shop.start("a", "cents", bake_s=1)
     assert "euros" in await shop.columns_after(10)
     await shop.cluster.release_hold() if event == "hold" else shop.cluster.reconnect("a")

@@ -3,10 +3,10 @@
 from tests.lab.sim.tags import Mutant
 
 _UNLOCKED = """
-run = self._next_run()
-if run.thread is not None or run.state is not State.NEW:
+lifetime = self._next_lifetime()
+if lifetime.thread is not None or lifetime.state is not State.NEW:
     return None
-run.thread = thread = NodeThread()
+lifetime.thread = thread = NodeThread()
 """
 _LOOKS_AT_ONCE = """
 if self._guards.are_drained(behaviour):
@@ -38,7 +38,7 @@ RUNTIME_MUTANTS = [
         _LOOKS_AT_ONCE,
         whole=True,
     ),
-    Mutant("fork run", "a child keeps the run of its parent"),
+    Mutant("fork run", "a child keeps the lifetime of its parent"),
     Mutant("fork lock", "two threads of a child each start a node", _UNLOCKED, whole=True),
     Mutant("fork checksum", "a torn entry is used", "entry"),
     Mutant("closed file", "a file of the application is overwritten", "True"),

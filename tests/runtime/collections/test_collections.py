@@ -167,7 +167,7 @@ async def test_an_upgrade_converts_every_record(cluster):
     await cluster.data_is("2.0")
     report = await node.operations.report()
     assert report.snapshot.collections["notes"].counts == {"2.0": 501}
-    raw = await node._internals.started.ports.store.call(Scan("notes", "0", 10_000))
+    raw = await node._internals.connected.ports.store.call(Scan("notes", "0", 10_000))
     assert {record.format for _, record in raw.documents} == {"2.0"}
     record = await node.collection("notes").get("kept")
     assert (record.value, record.stamp) == (note("as it was"), kept)
@@ -296,7 +296,7 @@ async def test_a_connection_that_breaks_is_one_error_for_everything_under_way_on
     node = await cluster.start("a", "1.0", register_1)
     notes = node.collection("notes")
     await notes.put("k", "text")
-    lane = node._internals.started.ports.store._store._data._small
+    lane = node._internals.connected.ports.store._store._data._small
     async with lane.use("wait") as line:
         waiting = asyncio.create_task(lane_read(lane))
         await asyncio.sleep(0.05)
@@ -357,7 +357,7 @@ async def test_large_records_are_read_and_converted_in_small_pages(cluster, monk
     notes = node.collection("notes")
     for number in range(600):  # more than a server keeps in one piece
         await notes.put(f"k{number}", "x" * 5000)
-    data = node._internals.started.ports.store._store._data
+    data = node._internals.connected.ports.store._store._data
     pages, cursor = [], "0"
     while cursor != "0" or not pages:
         reply = await data.call(Scan("notes", cursor, 500))

@@ -72,7 +72,7 @@ async def only_versions_block(cluster, *names):
 
 
 async def stored(node):
-    reply = await node._internals.started.ports.store.call(Scan("notes", "0", 10_000))
+    reply = await node._internals.connected.ports.store.call(Scan("notes", "0", 10_000))
     return sorted(reply.documents)
 
 

@@ -111,7 +111,7 @@ class Checker:
                 and node.membership.switch.has_operated  # no program outlives its start here
             ):
                 self._keeps_program(world, machine)
-            case observed.Started(machine) if machine.name in self.operated:
+            case observed.NodeStarted(machine) if machine.name in self.operated:
                 self.coverage.note("S5")
             case observed.StoreServed():
                 self._store_served(world, what)

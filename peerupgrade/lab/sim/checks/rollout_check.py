@@ -87,10 +87,10 @@ class RolloutCheck:
                 self._note_untried(machine, order.progress)
                 ran = self.ran.setdefault(machine.place, set())
                 ran.add((order.progress.turn, order.progress.step, order.progress.attempt))
-            case observed.Started(machine) if not machine.disk.token:
+            case observed.NodeStarted(machine) if not machine.disk.token:
                 self.ran.pop(machine.place, None)
                 self.untried.pop(machine.place, None)  # it was on the disk that is lost
-            case observed.Started(machine) if machine.disk.turn_progress is not None:
+            case observed.NodeStarted(machine) if machine.disk.turn_progress is not None:
                 self._started_by_hand(world, machine, machine.disk.turn_progress)
             case observed.StoreServed(
                 _, ReturnSlot(id=name, outcome=SlotOutcome.GONE) | Exclude(id=name), Done()

@@ -14,7 +14,7 @@ from peerupgrade.lab.sim.redis_servers import SimStore
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
+class NodeStarted:
     """A simulation event: the node on a machine has started."""
 
     machine: Machine
@@ -110,7 +110,7 @@ class PartitionRestarted:
 
 
 Observed: TypeAlias = (
-    Started
+    NodeStarted
     | InputHandled
     | EffectEmitted
     | StoreServed

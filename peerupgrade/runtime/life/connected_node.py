@@ -1,4 +1,4 @@
-"""The parts of a run that exist only once it has opened its connections."""
+"""A node that has connected, and how other threads and event loops run their work in it."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ _LOOK_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
-    """The parts of a node that exist only once it has started, such as its connections."""
+class ConnectedNode:
+    """The parts of a node that exist only once it has opened its connections."""
 
     loop: asyncio.AbstractEventLoop
     core: NodeCore

@@ -1,4 +1,4 @@
-"""A node's standing: everything that its gates and guards need to know, as one value.
+"""A node's gate state: everything that its gates and guards need to know, as one value.
 
 Forked processes are told this value, so that they answer exactly as their parent's node does.
 """
@@ -14,7 +14,7 @@ from peerupgrade.core.membership.serving import is_returning, last_behaviour, se
 from peerupgrade.core.model.versions import Behaviour
 
 
-class Standing(Struct, frozen=True):
+class GateState(Struct, frozen=True):
     """Whether a node's program may serve, and as which version. Times are on the node's clock.
 
     Attributes:
@@ -46,20 +46,20 @@ class Standing(Struct, frozen=True):
         """Return True if the lease has just ended, and the store may admit the node again."""
         return self.is_running and (now_s >= self.lease_until_s or now_s < self.returns_until_s)
 
-    def ended(self, reason: str) -> Standing:
-        """Return the standing after the node's end: gates keep their answers, and guards refuse."""
-        return Standing(reason=reason, acting=self.acting, last=self.last)
+    def ended(self, reason: str) -> GateState:
+        """Return the state after the node's end: gates keep their answers, and guards refuse."""
+        return GateState(reason=reason, acting=self.acting, last=self.last)
 
 
-NOT_STARTED = Standing()
+NOT_STARTED = GateState()
 STOPPING = "it is stopping"  # the reason during an orderly stop
 
 
-def standing_of(membership: Membership) -> Standing:
-    """Return the standing of a running node."""
+def gate_state_of(membership: Membership) -> GateState:
+    """Return the gate state of a running node."""
     record, lease = membership.newest_record, membership.lease
     has_lease = lease.duration_s and (membership.registered or membership.operating is not None)
-    return Standing(
+    return GateState(
         is_running=True,
         reason=membership.reason or "its lease has expired",
         acting=str(record.acting) if record and record.acting else None,

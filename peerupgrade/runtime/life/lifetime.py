@@ -1,7 +1,7 @@
-"""A run: everything that belongs to one start of a node in one process.
+"""A lifetime: everything that belongs to one start of a node in one process.
 
 That is its thread, event loop, connections, disk writer, guards and caches. A restart or a fork
-repairs none of them, but replaces the whole run (`process.py`). Its states are in `states.py`.
+repairs none of them, but replaces the whole lifetime (`process.py`). Its states are in `states.py`.
 """
 
 from __future__ import annotations
@@ -38,21 +38,21 @@ from peerupgrade.runtime.forks.family import Children, Parent
 from peerupgrade.runtime.forks.fork_memory import ForkMemory
 from peerupgrade.runtime.life.catching_up import CatchingUp
 from peerupgrade.runtime.life.conditions import NodeConditions
+from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.node_thread import NodeThread
 from peerupgrade.runtime.life.process_watch import ProcessWatch, leave_of
 from peerupgrade.runtime.life.reaper import Reaper
 from peerupgrade.runtime.life.sign_off import sign_off
-from peerupgrade.runtime.life.started import Started
 from peerupgrade.runtime.life.states import TRANSITIONS, State, Trigger
 from peerupgrade.runtime.life.stop_at_end import StopAtEnd
 from peerupgrade.runtime.life.too_late import report_missed_format, report_missed_hook
 from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
 from peerupgrade.runtime.operators.serving import Listening, serve
+from peerupgrade.runtime.program.gate_state import NOT_STARTED, STOPPING, GateState, gate_state_of
 from peerupgrade.runtime.program.guards import (
     Guards,
 )
-from peerupgrade.runtime.program.standing import NOT_STARTED, STOPPING, Standing, standing_of
 from peerupgrade.runtime.resources.connections import open_ports
 from peerupgrade.settings import ignored_variables
 
@@ -64,14 +64,14 @@ _log = logging.getLogger("peerupgrade")
 _FORMATS_S = 0.25
 
 
-class Run:
-    """One start of a node in one process.
+class Lifetime:
+    """A node in one process, from one start to its stop.
 
     Args:
-        declared: What the run is built from.
+        declared: What the lifetime is built from.
         memory: The memory that an ephemeral node shares with other workers.
         parent: In a forked process, the link to its parent.
-        before: The standing until the node has started.
+        before: The gate state until the node has started.
 
     Attributes:
         thread: The thread that was started for the node; None if it uses the program's event loop.
@@ -84,15 +84,15 @@ class Run:
         declared: Declaration,
         memory: ForkMemory | None,
         parent: Parent | None = None,
-        before: Standing = NOT_STARTED,
+        before: GateState = NOT_STARTED,
     ) -> None:
         self._declared, self._memory, self._parent = declared, memory, parent
         self.state = State.NEW
-        self.standing = before
+        self.gate_state = before
         self.guards = Guards()
         self.events = Events(declared.config.id)
         self.thread: NodeThread | None = None
-        self.started: Started | None = None
+        self.connected: ConnectedNode | None = None
         self.watch: ProcessWatch | None = None
         self.served: Listening | None = None
         self.has_crashed = False
@@ -109,7 +109,7 @@ class Run:
 
     @property
     def is_spent(self) -> bool:
-        """True if another start needs a new run."""
+        """True if another start needs a new lifetime."""
         return self.state is State.STOPPED or (self.thread is not None and self.thread.ended.done())
 
     def _advance(self, trigger: Trigger) -> bool:
@@ -118,9 +118,9 @@ class Run:
         if state is None:
             return False
         self.state = state
-        if self.started is not None:
-            self.started.conditions.is_stopping |= state is State.STOPPING
-            self._publish(self.started)
+        if self.connected is not None:
+            self.connected.conditions.is_stopping |= state is State.STOPPING
+            self._publish(self.connected)
         return True
 
     # --- start ------------------------------------------------------------------------------------
@@ -130,24 +130,29 @@ class Run:
         declared = self._declared
         if not self._advance(Trigger.START):
             raise ConfigError(
-                f"node {declared.run_settings.name!r} is already running", hint="stop it first"
+                f"node {declared.effective_settings.name!r} is already running",
+                hint="stop it first",
             )
-        if declared.run_settings.ephemeral:
+        if declared.effective_settings.ephemeral:
             declared.generate_name()
-            self.events.node = declared.run_settings.name
+            self.events.node = declared.effective_settings.name
         if declared.role.has_own_program:
             self._children = children
         try:
-            self.started = await self._connect()
+            self.connected = await self._connect()
             self._advance(Trigger.CONNECTED)
-            await self._start_tasks(self.started)
+            await self._start_tasks(self.connected)
         except BaseException:
             self._advance(Trigger.KILL)
             await self._close()
             raise
 
-    async def _connect(self) -> Started:
-        declared, settings, role = self._declared, self._declared.run_settings, self._declared.role
+    async def _connect(self) -> ConnectedNode:
+        declared, settings, role = (
+            self._declared,
+            self._declared.effective_settings,
+            self._declared.role,
+        )
         if declared.connect is open_ports:
             require_posix("a node that joins a cluster")
         is_embedded = role.has_own_program and role.joins and declared.connect is open_ports
@@ -190,63 +195,63 @@ class Run:
 
         conditions = NodeConditions(core, driver, waiters, ports, settings)
         loop = asyncio.get_running_loop()
-        return Started(loop, core, ports, driver, waiters, conditions, operations)
+        return ConnectedNode(loop, core, ports, driver, waiters, conditions, operations)
 
-    async def _start_tasks(self, started: Started) -> None:
-        declared, driver, transport = self._declared, started.driver, started.ports.transport
+    async def _start_tasks(self, connected: ConnectedNode) -> None:
+        declared, driver, transport = self._declared, connected.driver, connected.ports.transport
         if declared.role.has_own_program:
-            self.watch, settings = ProcessWatch(declared, started), declared.run_settings
+            self.watch, settings = ProcessWatch(declared, connected), declared.effective_settings
             if declared.connect is open_ports and (settings.ephemeral or settings.bake_s):
                 are_children_idle = partial(self._are_children_drained, None)
                 self._resources.callback(self.watch.watch_end(are_children_idle))
         driver.start()
         if transport is not None:
             await transport.start(driver.receive_packet)
-        if isinstance(transport, GossipLink) and follows_store(declared.run_settings):
-            driver.spawn(_register_gossip(transport, driver, started.core.config.gossip))
+        if isinstance(transport, GossipLink) and follows_store(declared.effective_settings):
+            driver.spawn(_register_gossip(transport, driver, connected.core.config.gossip))
         if declared.role.has_own_program:
-            self.stop_at_end = StopAtEnd(self.stop, declared.run_settings.stop_timeout_s)
-        self._serve_callbacks(started)
+            self.stop_at_end = StopAtEnd(self.stop, declared.effective_settings.stop_timeout_s)
+        self._serve_callbacks(connected)
 
-    async def wait_operating(self, started: Started, *, patient: bool) -> None:
+    async def wait_operating(self, connected: ConnectedNode, *, patient: bool) -> None:
         """Wait until the program may serve, as `Node.wait_operating` describes."""
-        declared, conditions = self._declared, started.conditions
-        timeout_s = declared.run_settings.start_timeout_s or None
+        declared, conditions = self._declared, connected.conditions
+        timeout_s = declared.effective_settings.start_timeout_s or None
         self._is_awaited = True
         await conditions.wait_operating(timeout_s, patient=patient)
-        await self._prepare_databases(started)
+        await self._prepare_databases(connected)
         self._is_awaited = False
         is_judged = declared.startup.is_expected or declared.application.health_checks.probing
         if declared.role.has_own_program and not is_judged:
             await conditions.wait_lone_raise()  # mutant: lone raise
 
-    async def _prepare_unasked(self, started: Started) -> None:
+    async def _prepare_unasked(self, connected: ConnectedNode) -> None:
         """Prepare the databases of a program that does not wait for its admission."""
-        await started.waiters.until(lambda: started.core.membership.operating is not None)
+        await connected.waiters.until(lambda: connected.core.membership.operating is not None)
         if not self._is_awaited:
-            await self._prepare_databases(started)
+            await self._prepare_databases(connected)
 
-    async def _prepare_databases(self, started: Started) -> None:
+    async def _prepare_databases(self, connected: ConnectedNode) -> None:
         async with self._preparing:
             databases = self._declared.application.databases[self._databases_prepared :]
             for database in databases:
-                await database.prepare(started.core.membership.operating)
+                await database.prepare(connected.core.membership.operating)
             self._databases_prepared += len(databases)
         if databases and self._declared.runs_hooks:
-            CatchingUp(started, databases)
+            CatchingUp(connected, databases)
 
-    async def serve(self, started: Started) -> str:
-        """Serve the HTTP API until the run ends, and return its URL."""
+    async def serve(self, connected: ConnectedNode) -> str:
+        """Serve the HTTP API until the lifetime ends, and return its URL."""
         declared = self._declared
         self.served = await serve(
-            declared.run_settings,
-            started.operations,
+            declared.effective_settings,
+            connected.operations,
             self._http,
             on_demand=declared.serves_on_demand,
             listener=declared.role.listener,
         )
-        if not declared.run_settings.address:
-            started.driver.feed(DetailsChanged(address=self.served.address))
+        if not declared.effective_settings.address:
+            connected.driver.feed(DetailsChanged(address=self.served.address))
         return self.served.url
 
     # --- registrations ----------------------------------------------------------------------------
@@ -254,24 +259,24 @@ class Run:
     def registered(self, probing: Probing | None = None) -> None:
         """Let what the program has just registered take effect. Any thread may call this.
 
-        `probing` is that of a new health check. A run that starts later finds everything by itself.
+        `probing` is that of a new health check. A later start finds everything by itself.
         """
-        if started := self._running:
-            started.driver.feed(self._declared.callbacks(probing))
+        if connected := self._running:
+            connected.driver.feed(self._declared.callbacks(probing))
             if self._links:
                 self._links[0].access.read_url = self._declared.role.read_store
-            started.loop.call_soon_threadsafe(self._serve_callbacks, started)
+            connected.loop.call_soon_threadsafe(self._serve_callbacks, connected)
 
     def hook_registered(self, hook: HookState) -> None:
         """Announce a hook, and log an error if the upgrade has gone on without it."""
         self.registered()
         if not self._declared.runs_hooks:
             return
-        if started := self._running:
+        if connected := self._running:
             self._keep(
-                started, partial(report_missed_hook, started, lambda: self._first_record, hook)
+                connected, partial(report_missed_hook, connected, lambda: self._first_record, hook)
             )
-        elif self.state is State.NEW and self._parent and self._parent.standing().is_running:
+        elif self.state is State.NEW and self._parent and self._parent.gate_state().is_running:
             _log.error(
                 "The hook %r for %s was registered in a forked process, whose node runs in its"
                 " parent and does not know of it. Register the hook before the fork.",
@@ -281,59 +286,61 @@ class Run:
     def format_registered(self, collection: str, version: Version) -> None:
         """Announce a format, and log an error if the conversion has ended without it."""
 
-        async def announce(started: Started) -> None:
+        async def announce(connected: ConnectedNode) -> None:
             # Formats come one by one, oldest first. If the master saw only the oldest, it would
             # find nothing to convert. A collection of which it knows no format makes it wait.
-            if not started.core.converter.formats.get(collection):
+            if not connected.core.converter.formats.get(collection):
                 await asyncio.sleep(_FORMATS_S)
             self.registered()
-            await report_missed_format(started, self._first_record, collection, version)
+            await report_missed_format(connected, self._first_record, collection, version)
 
-        if started := self._running:
-            self._keep(started, partial(announce, started))
+        if connected := self._running:
+            self._keep(connected, partial(announce, connected))
 
     @property
-    def _running(self) -> Started | None:
-        started = self.started
-        is_running = started and self.state is State.RUNNING and not started.loop.is_closed()
-        return started if is_running else None
+    def _running(self) -> ConnectedNode | None:
+        connected = self.connected
+        is_running = connected and self.state is State.RUNNING and not connected.loop.is_closed()
+        return connected if is_running else None
 
     @staticmethod
-    def _keep(started: Started, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        tasks = started.driver.tasks
-        started.loop.call_soon_threadsafe(lambda: tasks.is_closed or tasks.keep(work))
+    def _keep(connected: ConnectedNode, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        tasks = connected.driver.tasks
+        connected.loop.call_soon_threadsafe(lambda: tasks.is_closed or tasks.keep(work))
 
-    def _serve_callbacks(self, started: Started) -> None:
+    def _serve_callbacks(self, connected: ConnectedNode) -> None:
         """Start the tasks that the program's registrations need, unless they run already."""
-        declared, driver = self._declared, started.driver
+        declared, driver = self._declared, connected.driver
         if driver.tasks.is_closed:
             return
         if declared.role.receivers and not self._notifies:
             self._notifies = True
             for wanted in declared.role.receivers:
-                driver.tasks.keep(notifier_class()(wanted, started.operations()).run)
+                driver.tasks.keep(notifier_class()(wanted, connected.operations()).run)
         if declared.application.switches.has_callbacks:
             driver.tasks.keep(driver.runner.tell_version)
         if declared.application.databases[self._databases_prepared :]:
-            driver.tasks.keep(partial(self._prepare_unasked, started))
+            driver.tasks.keep(partial(self._prepare_unasked, connected))
 
     # --- stop -------------------------------------------------------------------------------------
 
     async def in_own_loop(self, stopping: Coroutine[Any, Any, None]) -> None:
         """Run `stop` or `kill` in the node's event loop, or here if that loop has ended."""
-        started = self.started
-        await (started.inside(stopping) if started and started.loop.is_running() else stopping)
+        connected = self.connected
+        await (
+            connected.inside(stopping) if connected and connected.loop.is_running() else stopping
+        )
 
     async def stop(self, *, leave: bool | None = None, has_failed: bool = False) -> None:
         """Stop in order, as `Node.stop` describes. `has_failed` says that the program crashed."""
-        started, settings = self.started, self._declared.run_settings
-        if started is None or not self._advance(Trigger.STOP):
+        connected, settings = self.connected, self._declared.effective_settings
+        if connected is None or not self._advance(Trigger.STOP):
             return
         has_failed |= self.has_crashed or bool(self.watch and self.watch.has_failed)
         stop = Stop(settings.on_stop == "leave" if leave is None else leave, has_failed=has_failed)
         try:
             await self._http.aclose()
-            await sign_off(started, self.guards, settings, stop)
+            await sign_off(connected, self.guards, settings, stop)
             if self._reaper is not None:
                 await self._reaper.reap()
         finally:
@@ -349,8 +356,8 @@ class Run:
             stack.callback(self._advance, Trigger.CLOSED)
             stack.callback(self._declared.startup.forget)
             stack.push_async_callback(self._resources.aclose)
-            if self.started is not None:
-                stack.push_async_callback(self.started.driver.close)
+            if self.connected is not None:
+                stack.push_async_callback(self.connected.driver.close)
             stack.push_async_callback(self._http.aclose)
             if self.stop_at_end is not None:
                 stack.push_async_callback(self.stop_at_end.dismiss)
@@ -358,19 +365,19 @@ class Run:
     # --- after each input -------------------------------------------------------------------------
 
     def _after_input(self, emitted: Sequence[Emit]) -> None:
-        started = self.started
-        assert started is not None
-        membership = started.core.membership
-        if started.driver.failure is not None:  # mutant: dead driver
+        connected = self.connected
+        assert connected is not None
+        membership = connected.core.membership
+        if connected.driver.failure is not None:  # mutant: dead driver
             self._advance(Trigger.DRIVER_FAILED)
-        self._publish(started)
+        self._publish(connected)
         if self._first_record is None and membership.record and membership.record.acting:
             self._first_record = membership.record
         for event in emitted:
             self.events.publish(event, membership.record)
         if self._declared.application.collections:
             self._tell_collections(membership.record)
-        started.conditions.log_trouble()
+        connected.conditions.log_trouble()
         if self._memory is not None:
             self._memory.update(membership)
             if self._parent is not None:
@@ -379,26 +386,26 @@ class Run:
             self._reaper.look()
         if self.watch is not None:
             self.watch.look()
-        started.waiters.notify()
+        connected.waiters.notify()
         for callback in self._declared.after_input:
             callback()
 
-    def _publish(self, started: Started) -> None:
+    def _publish(self, connected: ConnectedNode) -> None:
         """Bring up to date what other threads and forked processes know of the node."""
-        standing = standing_of(started.core.membership)
+        gate_state = gate_state_of(connected.core.membership)
         if self.state is State.FAILED:
-            standing = standing.ended(masked(f"it has failed ({started.driver.failure})"))
+            gate_state = gate_state.ended(masked(f"it has failed ({connected.driver.failure})"))
         elif self.state is State.STOPPED:
-            standing = standing.ended("it has stopped")
+            gate_state = gate_state.ended("it has stopped")
         elif self.state is State.STOPPING:  # running operations may still write
-            standing = replace(standing, is_running=False, reason=STOPPING)
-        self.standing = standing
+            gate_state = replace(gate_state, is_running=False, reason=STOPPING)
+        self.gate_state = gate_state
         if self._declared.standalone is None and self._declared.startup.holds_back:
             self.guards.steady = None  # the uncached path notices that the startup asks a gate
         elif self._declared.standalone is None:  # otherwise a test may choose the answers
-            self.guards.follow(standing, self._declared.versions.scheme)
+            self.guards.follow(gate_state, self._declared.versions.scheme)
         if self._children is not None:
-            self._children.tell(standing)
+            self._children.tell(gate_state)
 
     def _are_children_drained(self, keep: Behaviour | None) -> bool:
         return self._children is None or self._children.are_drained(keep)

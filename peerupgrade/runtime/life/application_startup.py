@@ -25,7 +25,7 @@ from peerupgrade.core.raising.blockers import has_raise_ahead
 SLOW_S = 20.0
 
 
-class Startup:
+class ApplicationStartup:
     """What is known of the startup.
 
     Attributes:
