@@ -9,7 +9,6 @@ the node.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Emit
@@ -19,12 +18,10 @@ from peerupgrade.core.messages.inputs import (
 )
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.runtime.life.mode import Mode
 from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.operators.serving import Listening
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.life.standalone import Standalone
 
 
 class Internals:
@@ -37,16 +34,16 @@ class Internals:
         self.application = declared.application
         self.versions = declared.versions
         self.role = declared.role
-        self.before_start = declared.before_start
+        self.before_join = declared.before_join
         self.after_input = declared.after_input
         self.answers = declared.answers
         self.process = process
         self._declared = declared
 
     @property
-    def standalone(self) -> Standalone | None:
-        """The versions and collections of a standalone node; None for any other node."""
-        return self._declared.standalone
+    def mode(self) -> Mode:
+        """The object that answers for the node, from its cluster or as a standalone node."""
+        return self._declared.mode
 
     @property
     def served(self) -> Listening | None:

@@ -15,12 +15,10 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from msgspec.structs import replace
-
 from peerupgrade.adapters.compat.node import OldNode, old_arguments
 from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.base.wording.secrecy import keep_secret
-from peerupgrade.core.explain.node_status import NodeStatus, node_status
+from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
 from peerupgrade.core.membership.serving import (
     UNKNOWN,
@@ -41,7 +39,6 @@ from peerupgrade.runtime.life.gatekeeper import Gatekeeper
 from peerupgrade.runtime.life.guard import Guard
 from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.life.reachable import start_reachable
-from peerupgrade.runtime.life.states import State
 from peerupgrade.runtime.operators.receivers import Notifying, OnNotification
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.health_checks import HealthCheck
@@ -53,7 +50,6 @@ from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings, check_name
 
 if TYPE_CHECKING:
-    from peerupgrade.runtime.life.standalone import Standalone
     from peerupgrade.runtime.operators.operations import Operations
     from peerupgrade.runtime.program.peers import Peer
 
@@ -118,22 +114,15 @@ class Node(OldNode):
 
     def _apply_settings(self, settings: Settings) -> None:
         # A test's stand-in for the settings changes nothing but this attribute.
-        is_standalone = self._declared.standalone is not None
-        changes_kind = getattr(settings, "standalone", None) is (not is_standalone)
-        if changes_kind and self.is_running:
+        changes_mode = getattr(settings, "standalone", None) is self._declared.mode.has_cluster
+        if changes_mode and self.is_running:
             raise ConfigError(
                 "the setting standalone cannot change while the node runs", hint="stop it first"
             )
         self._declared.settings = settings
-        if changes_kind:
-            self._declared.apply_standalone()
+        if changes_mode:
+            self._declared.choose_mode()
             self._process.reset()
-
-    @property
-    def _without_lifetime(self) -> Standalone | None:
-        """The object that stands in for the lifetime of a standalone node that does not run."""
-        has_run = self._process.lifetime.state in (State.RUNNING, State.FAILED)
-        return None if has_run else self._declared.standalone
 
     # --- start and stop ---------------------------------------------------------------------------
 
@@ -217,14 +206,7 @@ class Node(OldNode):
             UnavailableError: The node does not run in this process.
             ConfigError: The caller runs in the node's own event loop, and must use `await`.
         """
-        if (standalone := self._without_lifetime) is not None:
-            return standalone.run_sync(work)
-        try:
-            connected = self._process.connected()
-        except BaseException:
-            work.close()
-            raise
-        return connected.inside_sync(work)
+        return self._declared.mode.run_sync(self._process, work)
 
     async def serve(self) -> str:
         """Serve the HTTP API until the node stops, so that operators can reach the started node.
@@ -344,14 +326,7 @@ class Node(OldNode):
         The store is not asked. Unlike `node.acting`, the versions in the result are no strings, so
         compare them as in `str(node.status().acting) == "1.0"`.
         """
-        if (standalone := self._without_lifetime) is not None:
-            return standalone.status(self._declared.config.id)
-        self._declared.startup.has_asked = True
-        connected, standalone = self._process.connected(), self._declared.standalone
-        status = node_status(connected.core, connected.ports.clock.now_s())
-        if standalone is not None and standalone.pinned is not None:
-            return replace(status, acting=standalone.pinned, operating=standalone.pinned)
-        return status
+        return self._declared.mode.status(self._process, self._declared.config.id)
 
     async def peers(self) -> tuple[Peer, ...]:
         """Return the other nodes of the cluster, except observers, in the order of their names.
@@ -361,12 +336,7 @@ class Node(OldNode):
         Raises:
             UnavailableError: The node has not started, or knows of no peer while the store is down.
         """
-        from peerupgrade.runtime.life.peer_watch import read_peers
-
-        if self.settings.standalone:
-            return ()
-        connected = self._process.connected()
-        return await connected.inside(read_peers(connected))
+        return await self._declared.mode.peers(self._process)
 
     def watch_peers(self) -> AsyncIterator[tuple[Peer, ...]]:
         """Yield the result of `peers` now and after each change, until the started node stops."""
@@ -406,7 +376,7 @@ class Node(OldNode):
                 waits for a member that does not answer.
             ConfigError: The store rejects the credentials.
         """
-        if self._without_lifetime is not None:
+        if not self._declared.mode.must_wait(self._process):
             return
         connected = self._process.connected()
         await connected.inside(self._process.lifetime.wait_operating(connected, patient=patient))
@@ -450,7 +420,7 @@ class Node(OldNode):
         *,
         for_data: bool = False,
     ) -> None:
-        if (standalone := self._without_lifetime) is not None and wanted <= standalone.installed:
+        if not self._declared.mode.must_wait(self._process, wanted):
             return
         connected = self._process.connected()
         record, startup = connected.core.membership.record, self._declared.startup
@@ -677,8 +647,7 @@ class Node(OldNode):
         lowest = lowest_supported or self.settings.lowest_supported
         driver = self._process.connected().driver
         change = self._declared.versions.installed(installed, lowest)
-        if (standalone := self._declared.standalone) is not None:
-            standalone.installed, standalone.lowest = change.installed, change.lowest
+        self._declared.mode.installed_changed(change)
         driver.feed(change)
 
 

@@ -42,8 +42,8 @@ def acting_at(node: Node, version: str) -> AbstractContextManager[None]:
         VersionError: There is no such version, or the installed release does not support it.
         ConfigError: The node is not standalone.
     """
-    wanted, standalone = node.scheme.parse(version), internals_of(node).standalone
-    if standalone is None:
+    wanted, standalone = node.scheme.parse(version), internals_of(node).mode
+    if not isinstance(standalone, Standalone):
         raise ConfigError(
             "acting_at needs a standalone node, because any other one follows its cluster",
             hint="call peerupgrade.testing.stand_alone(node) first, or give it standalone=True",

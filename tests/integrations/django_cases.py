@@ -90,7 +90,7 @@ class Project:
         def release(node):
             database = post_deploy.PostDeploy(node, "default")
             database.catch_up = lambda _: asyncio.sleep(0)
-            internals_of(node).before_start.append(database.register)
+            internals_of(node).before_join.append(database.register)
 
         return await self.start("old", *changes, release=release, **settings)
 

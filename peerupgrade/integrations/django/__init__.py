@@ -116,7 +116,7 @@ def migrate_after_deploy(node: Node, database: str = "default") -> None:
         database: The alias in the setting DATABASES. Call this function once for each database.
     """
     post_deploy = PostDeploy(node, database)
-    internals_of(node).before_start.append(post_deploy.register)
+    internals_of(node).before_join.append(post_deploy.register)
     if node.is_running:
         post_deploy.register_late()
 

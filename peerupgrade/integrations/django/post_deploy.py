@@ -56,7 +56,7 @@ class PostDeploy:
 
     async def register(self) -> None:
         """Add the hooks and the database to the node. Only at its start is Django surely set up."""
-        if self.fingerprint or self._node.settings.standalone:
+        if self.fingerprint:
             return
         self._add(await in_database_thread(post_deploy_migrations, self._alias))
 

@@ -100,7 +100,7 @@ class SqlDatabase:
     async def fill_columns(self) -> None:
         """Fill replaced columns before the node joins, for a program that awaits only `start`."""
         replacing = [one for one in self._history.revisions if one.footprint.uses_helpers]
-        if not replacing or self._node.settings.standalone:
+        if not replacing:
             return
         with suppress(SQLAlchemyError, TimeoutError):  # `prepare` tries again, and reports it
             async with asyncio.timeout(_ANSWER_S):

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import logging
 import re
 import secrets
 import socket
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -30,15 +28,14 @@ from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.life.application_startup import ApplicationStartup
+from peerupgrade.runtime.life.clustered import Clustered
+from peerupgrade.runtime.life.mode import Mode
 from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.answers import Answers
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.version_reader import VersionReader, supported
 from peerupgrade.runtime.resources.connections import Connect, open_ports, place_of
 from peerupgrade.settings import Settings, WorkerSettings
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.life.standalone import Standalone
 
 # A stopped worker stays a member this long, so that its successor can join before the version
 # rises. It is the time that gunicorn allows for a start.
@@ -80,9 +77,9 @@ class Declaration:
 
     Attributes:
         settings: The settings, with the present name if the node is ephemeral.
-        standalone: Answers the gates and collections of a standalone node; otherwise None.
+        mode: Answers for the node, either from its cluster or as a standalone node.
         startup, answers: What is known of the application's startup and requests in this process.
-        before_start: Functions that are awaited first in each start, and may still register hooks.
+        before_join: Functions that are awaited before each join, and may still register hooks.
         after_input: Functions that are called whenever the state of the node may have changed.
     """
 
@@ -91,7 +88,7 @@ class Declaration:
             # A variable may apply to a whole test suite, but this test has a cluster for the node.
             settings = dataclasses.replace(settings, standalone=False)
         self.settings, self._given_name = settings, settings.name
-        self.connect = self._given_connect = connect
+        self._given_connect = connect
         self.versions = VersionReader(settings)
         self.config = _config(settings, self.versions.scheme)
         self.application = Application(
@@ -99,32 +96,25 @@ class Declaration:
         )
         self.role = Role()
         self.startup, self.answers = ApplicationStartup(), Answers()
-        self.before_start: list[Callable[[], Awaitable[None]]] = []
+        self.before_join: list[Callable[[], Awaitable[None]]] = []
         self.after_input: list[Callable[[], None]] = []
-        self.standalone: Standalone | None = None
-        if settings.standalone:
-            self.apply_standalone()
+        self.mode: Mode
+        self.choose_mode()
 
-    def apply_standalone(self) -> None:
-        """Make the node standalone, or a member of its cluster again, as its settings say."""
-        self.standalone, self.connect = None, self._given_connect
+    def choose_mode(self) -> None:
+        """Make the node standalone, or a member of its cluster, as its settings say."""
         if self.settings.standalone:
             from peerupgrade.runtime.life.standalone import Standalone
 
-            self.standalone = Standalone(self.config.installed, self.config.lowest)
-            self.connect = Standalone.connect
-            logging.getLogger("peerupgrade").warning(
-                "This node is standalone: it joins no cluster, all its gates are open, and its"
-                " collections are in memory. Never use the setting standalone in production."
-            )
+            self.mode = Standalone(self.config.installed, self.config.lowest)
+        else:
+            self.mode = Clustered(self._given_connect)
         self.config = _config(self.effective_settings, self.versions.scheme)
 
     @property
     def effective_settings(self) -> Settings:
         """The settings that are in effect; a standalone node ignores most of the given ones."""
-        return (
-            self.standalone.effective_settings(self.settings) if self.standalone else self.settings
-        )
+        return self.mode.effective_settings(self.settings)
 
     def parse(self, version: str) -> Version:
         """Parse a version by the node's present scheme."""
@@ -150,7 +140,7 @@ class Declaration:
     @property
     def runs_hooks(self) -> bool:
         """Whether the node takes part in running hooks and contractions."""
-        return not (self.settings.observer or self.settings.standalone)
+        return self.mode.has_cluster and not self.settings.observer
 
     def callbacks(self, probing: Probing | None = None) -> CallbacksChanged:
         """Return what the core must know about the things that the program has registered."""
@@ -195,7 +185,7 @@ class Declaration:
             state = replace(state, store="")
         return NodeCore(
             config=config,
-            lock=MastershipConfig(len(ports.locks), settings.lock_ttl_s, not settings.standalone),
+            lock=MastershipConfig(len(ports.locks), settings.lock_ttl_s, self.mode.has_cluster),
             initial_state=state,
             rng=ports.rng,
             pace=Pace(full=settings.conversion_pace == "full"),

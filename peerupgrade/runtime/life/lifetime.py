@@ -148,25 +148,21 @@ class Lifetime:
             raise
 
     async def _connect(self) -> ConnectedNode:
-        declared, settings, role = (
-            self._declared,
-            self._declared.effective_settings,
-            self._declared.role,
-        )
-        if declared.connect is open_ports:
+        declared, role, connect = self._declared, self._declared.role, self._declared.mode.connect
+        settings = declared.effective_settings
+        if connect is open_ports:
             require_posix("a node that joins a cluster")
-        is_embedded = role.has_own_program and role.joins and declared.connect is open_ports
+        is_embedded = role.has_own_program and role.joins and connect is open_ports
         if is_embedded and (warning := ignored_variables(settings)):
             _log.warning("%s", warning)
-        for complete in declared.before_start:
-            await complete()
+        await declared.mode.prepare_to_join(declared.before_join)
         # An import blocks the event loop, so after this point it could make the store seem silent.
         if settings.listen and not declared.serves_on_demand:
             server_class()
         if role.receivers:
             notifier_class()
         more = () if role.read_store is None else (role.read_store,)
-        ports, links = await self._resources.enter_async_context(declared.connect(settings, *more))
+        ports, links = await self._resources.enter_async_context(connect(settings, *more))
         self._links = links
         core = await declared.make_core(ports)
         # The process that made the memory may restart its node much later, when it is outdated.
@@ -201,7 +197,7 @@ class Lifetime:
         declared, driver, transport = self._declared, connected.driver, connected.ports.transport
         if declared.role.has_own_program:
             self.watch, settings = ProcessWatch(declared, connected), declared.effective_settings
-            if declared.connect is open_ports and (settings.ephemeral or settings.bake_s):
+            if declared.mode.connect is open_ports and (settings.ephemeral or settings.bake_s):
                 are_children_idle = partial(self._are_children_drained, None)
                 self._resources.callback(self.watch.watch_end(are_children_idle))
         driver.start()
@@ -400,9 +396,9 @@ class Lifetime:
         elif self.state is State.STOPPING:  # running operations may still write
             gate_state = replace(gate_state, is_running=False, reason=STOPPING)
         self.gate_state = gate_state
-        if self._declared.standalone is None and self._declared.startup.holds_back:
+        if self._declared.startup.holds_back:
             self.guards.steady = None  # the uncached path notices that the startup asks a gate
-        elif self._declared.standalone is None:  # otherwise a test may choose the answers
+        elif self._declared.mode.has_cluster:  # otherwise a test may choose the answers
             self.guards.follow(gate_state, self._declared.versions.scheme)
         if self._children is not None:
             self._children.tell(gate_state)

@@ -25,9 +25,10 @@ from weakref import WeakSet
 
 from peerupgrade.adapters.posix import IS_POSIX, after_fork
 from peerupgrade.adapters.threads import result_of, unpatched, wait_done
+from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.forks import servers
-from peerupgrade.runtime.forks.family import Children, Parent
+from peerupgrade.runtime.forks.family import Parent
 from peerupgrade.runtime.forks.fork_memory import ForkMemory
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
@@ -54,26 +55,21 @@ class Process:
 
     def reset(self) -> None:
         """Forget all lifetimes and forks of a node that does not run."""
-        declared, has_followers = self._declared, self._has_followers
-        self._memory = ForkMemory() if has_followers and declared.settings.ephemeral else None
-        self._children = Children() if has_followers else None  # a pool may fork before the start
+        declared = self._declared
+        self._memory = ForkMemory() if IS_POSIX and declared.config.ephemeral else None
+        self._children = declared.mode.new_children()  # a pool may fork before the start
         self._parent: Parent | None = None
         self._starts_on_use = False
         self._claiming = unpatched("_thread", "allocate_lock")()
         self.lifetime = Lifetime(declared, self._memory)
-
-    @property
-    def _has_followers(self) -> bool:
-        return IS_POSIX and self._declared.standalone is None
 
     # --- which lifetime ---------------------------------------------------------------------------
 
     def after_fork(self) -> None:
         """In a forked child, replace the lifetime that belongs to the parent."""
         inherited = self.lifetime
-        if self._declared.standalone is not None:
-            self._declared.standalone.renew_lock()
-        elif inherited.thread is not None and self._declared.settings.ephemeral:
+        self._declared.mode.after_fork()
+        if inherited.thread is not None and self._declared.config.ephemeral:
             self._starts_on_use = True
         if inherited.stop_at_end is not None:
             inherited.stop_at_end.disown()
@@ -117,29 +113,33 @@ class Process:
             return True
         return (parent := self.followed) is not None and parent.gate_state().is_running
 
+    @property
+    def has_started(self) -> bool:
+        """True if the node has connected in this process, and has not begun to stop."""
+        return self.lifetime.state in (State.RUNNING, State.FAILED)
+
     def gate_state(self) -> GateState:
         """Return the gate state of the node that answers for this process."""
-        if self._declared.standalone is not None:
-            return self._declared.standalone.gate_state()
         parent = self.followed
-        return self.lifetime.gate_state if parent is None else parent.gate_state()
+        published = self.lifetime.gate_state if parent is None else parent.gate_state()
+        return self._declared.mode.gate_state(published)
 
     # --- start and stop ---------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Start the node in the running event loop."""
-        if self._has_followers and (self._children is None or not self._children.file.is_open):
-            self._children = Children()
+        if self._children is None or not self._children.file.is_open:
+            self._children = self._declared.mode.new_children()
         lifetime = self._next_lifetime()
         self._starts_on_use &= lifetime.thread is not None  # otherwise the program has taken charge
         await lifetime.start(self._children)
 
     def start_in_thread(self) -> None:
         """Start the node in a thread, unless it runs already; see `Node.start_in_thread`."""
-        ephemeral, standalone = self._declared.settings.ephemeral, self._declared.standalone
-        servers.check_uwsgi(ephemeral=ephemeral or standalone is not None)
+        ephemeral, has_cluster = self._declared.settings.ephemeral, self._declared.mode.has_cluster
+        servers.check_uwsgi(ephemeral=ephemeral or not has_cluster)
         if servers.is_before_uwsgi_fork():  # mutant: uwsgi
-            self._starts_on_use = standalone is None  # in case the application replaces the hook
+            self._starts_on_use = has_cluster  # in case the application replaces the hook
             self._become_child()
             self.lifetime = Lifetime(self._declared, self._memory, self._parent)
             servers.start_in_uwsgi_workers(self._begin_thread)
@@ -237,6 +237,12 @@ class Process:
                 hint="ask it there, or start another node in this process",
             )
         raise UnavailableError(f"node {name!r} was not started", hint="await node.start() first")
+
+    def status(self) -> NodeStatus:
+        """Return the status of the connected node, which counts as asking for the version."""
+        self._declared.startup.has_asked = True
+        connected = self.connected()
+        return node_status(connected.core, connected.ports.clock.now_s())
 
 
 def _after_fork() -> None:
