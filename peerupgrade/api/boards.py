@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from peerupgrade.api.concerns import make_headline, shown_concerns
+from peerupgrade.api.concerns import make_headline, shown_concerns, shown_headline, stopped_by
 from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.responses import (
     cluster_response,
@@ -132,7 +132,11 @@ class _Latest:
             cluster=_timeless(cluster_response(report, status, gossip, members)),
             upgrade=_timeless(upgrade),
             why=_timeless(why),
-            headline=make_headline(why.blockers, upgrade.rollout, members, report.now_ms),
+            headline=replace(
+                make_headline(why.blockers, upgrade.rollout, members, report.now_ms),
+                shown_text=shown_headline(why.blockers, upgrade, members).text,
+                stopped=stopped_by(upgrade) is not None,
+            ),
             concerns=shown_concerns(why.blockers or ()),
             members=tuple(members),
         )

@@ -114,7 +114,7 @@ def shown_headline(
     *,
     brief: bool = False,
 ) -> Headline:
-    """Return the headline for a screen. `api/ui/app.js` does the same for the live page.
+    """Return the headline for a screen.
 
     With `brief`, it leaves out the evidence, for screens that list the blockers below it.
     """

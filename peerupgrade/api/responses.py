@@ -15,6 +15,7 @@ from msgspec.structs import asdict, replace
 from peerupgrade.adapters import ports
 from peerupgrade.api.member_states import MemberState
 from peerupgrade.api.node_view import ClusterReport, Finding
+from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.strategy import options_of
@@ -25,7 +26,7 @@ from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.explain.releases import releases_text
-from peerupgrade.core.explain.rollout_timeline import RolloutTimeline
+from peerupgrade.core.explain.rollout_timeline import RolloutTimeline, with_shown_steps
 from peerupgrade.core.gossip.view import GossipView, Sighting
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.messages.packets import Condition, Heartbeat
@@ -237,6 +238,8 @@ def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
                 after=entry.get("after") or None,
                 inputs=entry.get("inputs", ""),
                 routine=bool(entry.get("routine")),
+                shown_by=shown_author(entry.get("by", "")),
+                shown_inputs=with_shown_steps(entry.get("inputs", "")),
             )
             for entry in entries
         )

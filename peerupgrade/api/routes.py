@@ -24,6 +24,7 @@ from peerupgrade.api.guard import HttpError
 from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, NodeView
 from peerupgrade.api.plain_page import plain_page
+from peerupgrade.api.screen_words import vocabulary
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
@@ -123,7 +124,8 @@ class Handlers:
     @_answers(Contract.ui_script)
     async def _ui_script(self, _: NoParameters) -> str:
         usual = msgspec.json.encode(options_of(DEFAULT_STRATEGY)).decode()
-        return f"const STRATEGY = {usual};\n{ui.asset('app.js')}"
+        words = msgspec.json.encode(vocabulary()).decode()
+        return f"const STRATEGY = {usual};\nconst WORDS = {words};\n{ui.asset('app.js')}"
 
     @_answers(Contract.ui_style)
     async def _ui_style(self, _: NoParameters) -> str:

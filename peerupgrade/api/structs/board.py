@@ -13,10 +13,14 @@ class Headline(Response, frozen=True, kw_only=True):
 
     Attributes:
         state: `well`, `busy` (work is in progress, and no action is needed), `urgent` or `unknown`.
+        shown_text: The text in the words of the command line and the live page.
+        stopped: Whether an aborted or rolled back rollout has left the upgrade unfinished.
     """
 
     state: str = ""
     text: str = ""
+    shown_text: str = ""
+    stopped: bool = False
 
 
 class Concern(Response, frozen=True, kw_only=True):

@@ -359,6 +359,8 @@ class HistoryEntry(Response, frozen=True, kw_only=True):
         before, after: The acting version before and after the change.
         inputs: The details of the change, or the facts that led to it, as text.
         routine: Whether an ephemeral node has caused it merely by coming or going.
+        shown_by: The author in the words of the command line and the live page.
+        shown_inputs: The details in the words of the command line and the live page.
     """
 
     id: str = ""
@@ -372,6 +374,8 @@ class HistoryEntry(Response, frozen=True, kw_only=True):
     after: str | None = None
     inputs: str = ""
     routine: bool = False
+    shown_by: str = ""
+    shown_inputs: str = ""
 
 
 class History(Response, frozen=True, kw_only=True):

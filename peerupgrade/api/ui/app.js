@@ -1,6 +1,7 @@
 // The live page of a cluster. `follow` keeps `state` current, `draw` shows it, and `ask` changes the
 // cluster. Texts from the cluster are only ever inserted as text, never as HTML. The node puts
-// STRATEGY before this script: the usual options of a rollout.
+// two constants before this script: STRATEGY has the usual options of a rollout, and WORDS has the
+// vocabulary of api/screen_words.py.
 
 const VIEWS = { now: "Now", rollout: "Rollout", raises: "Raises", data: "Data", history: "History" };
 const NAMES_MAX = 60; // the tiles of more nodes show only their version
@@ -269,7 +270,7 @@ async function ask(path, form, names) {
 async function report(title) {
   const { entries } = await call("v1/history?count=20");
   const entry = entries.find((one) => !one.routine);
-  tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${shownAuthor(entry.by)}, revision ${entry.revision}.` : ""}`);
+  tell(`${title}: done.${entry ? ` History: ${words(entry.kind)}, by ${shownField(entry, "by")}, revision ${entry.revision}.` : ""}`);
 }
 
 function tell(text) {
@@ -304,27 +305,20 @@ function askForToken(problem, goOn) {
 /** Say who paused something and why; some reasons name the node already. */
 const reasonOf = ({ by, reason }) => (reason.startsWith(`${by}: `) ? reason : `${by}: ${reason}`);
 
-// Screens have other words than JSON for a few things, as on the command line.
-const shownStep = (step) => ({ leave: "drain", return: "verify" })[step] ?? step;
-const shownState = (member) => (member.state === "failed" ? "unreachable" : words(member.state));
-const shownCode = (code) => (code === "unresponsive" ? "unreachable" : words(code));
-const shownAuthor = (by) => (/^rollout \d+\.\d+$/.test(by) ? "the rollout" : by); // its id looks like a version
-const withShownSteps = (inputs) => inputs.replace(/; took: .*/, (took) => took
-  .replace(/\b(leave|return)(?=( failed| unknown)? [\d.]+ s)/g, shownStep)
-  .replace(/ (drain|verify) (\d+\.\d) s, \1 (\d+\.\d) s/g, (_, step, a, b) => ` ${step} ${(Number(a) + Number(b)).toFixed(1)} s`));
+// The node chooses the words. After a reconnection, or behind a load balancer, it may have another
+// release than this script. Whatever it has no word for is then shown under its exact name.
+const shownStep = (step) => WORDS.steps[step] ?? step;
+const shownState = (member) => words(WORDS.states[member.state] ?? member.state);
+const shownCode = (code) => words(WORDS.codes[code] ?? code);
+const shownField = (response, name) => response[`shown_${name}`] ?? response[name];
 
-const ON_UNHEALTHY = {
-  pause: "pause if an upgraded node becomes unhealthy",
-  node: "roll back a node that becomes unhealthy",
-  all: "roll back all nodes if an upgraded one becomes unhealthy",
-};
 const OPTION_TEXTS = {
   budget: (value) => `at most ${typeof value === "number" ? nodes(value) : `${value} of the nodes`} down`,
   canary: (count) => `pause after ${nodes(count)}`,
   one_zone: () => "one zone at a time",
   windows: (windows) => `only ${windows.join(" or ")}`,
   failures: (count) => `${nodes(count)} may fail`,
-  on_unhealthy: (reaction) => ON_UNHEALTHY[reaction],
+  on_unhealthy: (reaction) => WORDS.on_unhealthy[reaction],
   preparing: (count) => `prepare ${nodes(count)} at a time`,
   order_by: (label) => `by the label ${label}`,
 };
@@ -334,23 +328,9 @@ function optionText([name, value]) {
   return OPTION_TEXTS[name]?.(value) ?? `${words(name)} ${value}`;
 }
 
-/** The rollout that has left the upgrade unfinished, if any; see `stopped_by` in api/concerns.py. */
-function stoppedBy() {
-  const { rollout, last_rollout: last, blockers } = state.upgrade;
-  if (rollout || !["aborted", "rolled back"].includes(last?.outcome)) return null;
-  const byCode = groupBy(blockers, (one) => one.code);
-  const leftBehind = byCode.get("older_version") ?? byCode.get("hold") ?? [];
-  return leftBehind.some((one) => one.since_ms <= last.ended_at_ms) ? last : null;
-}
-
-/** The node's headline in the words of screens; see `shown_headline` in api/concerns.py. */
 function shownHeadline() {
   if (state.lost) return { state: "unknown", text: "The state of the cluster is not known" };
-  const { headline, concerns: [first] } = state;
-  const ended = stoppedBy();
-  if (headline.state === "busy" && state.upgrade.rollout?.aborted) return { ...headline, text: "Stopping: the rollout was aborted" };
-  if (headline.state === "busy" && ended) return { ...headline, text: `Stopped: the rollout to ${ended.version} was ${ended.outcome}` };
-  return first?.subjects.length > 1 ? { ...headline, text: headline.text.replace(words(first.code), shownCode(first.code)) } : headline;
+  return { ...state.headline, text: shownField(state.headline, "text") };
 }
 
 const isDown = (member) => member.state !== "serving";
@@ -401,7 +381,7 @@ function work() {
     return [rolloutTitle(rollout), rollout.done / (rollout.total || 1), note];
   }
   const installed = Object.entries(cluster.members_by_installed);
-  if (installed.length > 1) return [`Upgrade to ${installed[0][0]}`, installed[0][1] / cluster.member_count, stoppedBy() ? "stopped" : ""];
+  if (installed.length > 1) return [`Upgrade to ${installed[0][0]}`, installed[0][1] / cluster.member_count, state.headline.stopped ? "stopped" : ""];
   const { bake } = cluster;
   if (bake?.ends_at_ms > clockMs()) {
     const leftMs = bake.ends_at_ms - clockMs();
@@ -584,11 +564,11 @@ const DRAWN = {
     if (!state.history) return [h("p", {}, "Loading ...")];
     const chosen = view().detail;
     const wanted = state.filter.toLowerCase();
-    const matches = (one) => (wanted ? `${one.kind} ${shownAuthor(one.by)} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
+    const matches = (one) => (wanted ? `${one.kind} ${shownField(one, "by")} ${one.inputs}`.toLowerCase().includes(wanted) : !one.routine);
     const found = state.history.filter((one) => (chosen ? one.id === chosen : matches(one)));
     const hidesSome = !chosen && !wanted && found.length < state.history.length;
     const why = (id, inputs) => (chosen || inputs.length <= WHY_CHARS_MAX ? inputs : [inputs.slice(0, WHY_CHARS_MAX).replace(/ \S*$/, " "), h("a", { href: `#history/${id}` }, "show all")]);
-    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), shownAuthor(one.by), one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one.id, withShownSteps(one.inputs))]);
+    const rows = found.slice(0, ROWS_MAX).map((one) => [h("a", { href: `#history/${one.id}` }, moment(one.at_ms)), words(one.kind), shownField(one, "by"), one.before === one.after ? one.after : `${one.before || "-"} to ${one.after}`, why(one.id, shownField(one, "inputs"))]);
     return [
       chosen ? h("p", {}, h("a", { href: "#history" }, "All entries")) : filterField("Find entries"),
       table(["Time", "Change", "By", "Acting version", "Why"], rows),

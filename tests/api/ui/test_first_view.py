@@ -18,6 +18,10 @@ CONTENT = """() => {
     node.value ?? null, Boolean(node.onclick), [...node.childNodes].map(describe)];
   return describe(document.querySelector("main"));
 }"""
+WITHOUT_SHOWN_FIELDS = """
+const parse = JSON.parse;
+JSON.parse = (text) => parse(text, (name, value) => name.startsWith("shown_") ? undefined : value);
+"""
 
 
 @pytest.fixture(scope="module")
@@ -122,12 +126,10 @@ def test_it_shows_no_internal_names(open_page, reports):
     snapshot = replace(report.snapshot, members=members)
     took = "n1: undrain ended; took: n1 drain 1.0 s, leave 0.2 s, return 3.0 s"
     entry = {"id": "1", "kind": "turn ended", "by": f"rollout {rollout.id}", "inputs": took}
-    with serving(Replay(replace(report, snapshot=snapshot, liveness=are_down({busy.id})))) as (
-        url,
-        _,
-    ):
+    node = Replay(replace(report, snapshot=snapshot, liveness=are_down({busy.id})))
+    node.entries = [entry]
+    with serving(node) as (url, _):
         page = open_page(f"{url}/ui")
-        page.route("**/v1/history*", lambda route: route.fulfill(json={"entries": [entry]}))
         assert "step: verify" in page.inner_text(".cells")
         assert "unreachable" in page.inner_text(".details")
         page.click("nav >> text=Rollout")
@@ -151,6 +153,16 @@ def test_an_abort_stops_its_own_upgrade_but_no_later_one(open_page, reports):
             left = replace(report, snapshot=over, blockers=(OLDER,))
             page.wait_for_selector(show(node, loop, left, state))
             assert page.inner_text("#headline").startswith(state)
+            assert ("stopped" in page.inner_text(".progress")) == (state == "Stopped")
+        page.context.close()
+
+
+def test_it_shows_the_headline_of_an_older_node(open_page, reports):
+    with serving(Replay(reports[0])) as (url, _):
+        page = open_page(f"{url}/ui")
+        page.add_init_script(WITHOUT_SHOWN_FIELDS)
+        page.reload()
+        assert page.inner_text("#headline") == "All is well"
         page.context.close()
 
 

@@ -1,0 +1,36 @@
+"""The words that screens show in place of the exact names in responses."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from peerupgrade.api.concerns import shown_code
+from peerupgrade.api.member_states import MemberState, shown_state
+from peerupgrade.core.model.member import rollout_of
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.model.rollout_options import OnUnhealthy
+from peerupgrade.core.model.step_names import shown_step
+from peerupgrade.core.reasons import every_code
+
+ON_UNHEALTHY: Mapping[str, str] = {
+    OnUnhealthy.PAUSE: "pause if an upgraded node becomes unhealthy",
+    OnUnhealthy.NODE: "roll back a node that becomes unhealthy",
+    OnUnhealthy.ALL: "roll back all nodes if an upgraded one becomes unhealthy",
+}
+_ROLLOUT_ID = re.compile(r"\d+\.\d+")
+
+
+def shown_author(by: str) -> str:
+    """Name the author of a change or the owner of a slot. A rollout's id looks like a version."""
+    return "the rollout" if _ROLLOUT_ID.fullmatch(rollout_of(by)) else by
+
+
+def vocabulary() -> dict[str, Mapping[str, str]]:
+    """Return the words for every step, state, blocker and reaction, for the live page."""
+    return {
+        "steps": {step: shown_step(step) for step in TurnStep},
+        "states": {state: shown_state(state) for state in MemberState},
+        "codes": {code: shown_code(code) for code in map(str, every_code())},
+        "on_unhealthy": ON_UNHEALTHY,
+    }
