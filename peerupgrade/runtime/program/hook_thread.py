@@ -15,7 +15,6 @@ from functools import partial
 from math import inf
 from typing import TypeVar
 
-from peerupgrade.adapters.compat.hooks import needs_event_loop
 from peerupgrade.adapters.threads import in_thread_alone
 from peerupgrade.base.boundary import boundary
 from peerupgrade.runtime.program.calling import call
@@ -24,6 +23,9 @@ from peerupgrade.runtime.program.greenlets import uses_greenlets
 _log = logging.getLogger("peerupgrade")
 
 _HOLD_S = 1.0
+# What asyncio, sqlite3 and signal say when they are used from the wrong thread. Older releases ran
+# plain hooks in the event loop, and hooks that were written for them must keep working.
+_WRONG_THREAD = ("no running event loop", "no current event loop", "same thread", "main thread")
 
 _Context = TypeVar("_Context")
 
@@ -71,7 +73,7 @@ class HookThread:
             result = await asyncio.shield(self._running)
         except Exception as error:
             self.unreported = None
-            if needs_event_loop(error):
+            if any(words in str(error) for words in _WRONG_THREAD):
                 self._bound_to_loop.append(hook)
                 _log.warning(
                     "The hook %s does not work in a thread, so its next attempt runs in the event"
