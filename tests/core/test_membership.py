@@ -558,6 +558,20 @@ def test_a_member_that_starts_with_older_software_is_on_standby():
     assert again.operated == []
 
 
+def test_a_node_serves_in_the_store_again_after_its_upgrade_was_lost():
+    """R31: the first report puts the member on standby, where no raise would wait for it."""
+    bench = operating("2.0")
+    store, record = bench.store, bench.store.record
+    store.members["a"] = replace(store.members["a"], installed=V("1.0"))
+    store.record = replace(
+        record, revision=record.revision + 1, verification=record.verification + 1
+    )
+    bench.feed(BroadcastReceived(Subscribed())).settle()
+    known = store.members["a"]
+    assert (known.installed, known.membership) == (V("2.0"), MembershipState.SERVING)
+    assert bench.operated == ["1.0"]
+
+
 def test_versions_are_reported_while_a_member_is_away():
     bench = operating()
     bench.feed(SetAway(True)).settle()
