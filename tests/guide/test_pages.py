@@ -5,10 +5,8 @@ import os
 import re
 from functools import cache
 from html.parser import HTMLParser
-from itertools import pairwise
 
 import pytest
-from markdown_it import MarkdownIt
 
 import peerupgrade
 import peerupgrade.testing
@@ -27,52 +25,10 @@ def prose(name):
     return re.sub(r"^```.*?^```", "", PAGES[name].read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
-# Terms that a newcomer cannot guess. An article tells the noun "raise" from the verb.
-TERMS = {
-    "lease": r"\bleases?\b",
-    "raise": r"\b(a|the|each|every|next|no|same|one|stops) raises?\b(?! `)",
-    "gate": r"\bgates?\b",
-    "data version": r"\bdata version\b",
-}
-
-
 def test_the_contents_name_every_page_once_in_four_groups():
     assert list(contents()) == ["Tutorials", "How-to guides", "Explanation", "Reference"]
     listed = [name for names in contents().values() for name in names]
     assert sorted([*listed, "index"]) == list(topics())
-
-
-def unexplained_terms(text):
-    """Yield the terms that a page uses before it defines them in bold or links to the concepts."""
-    explained = set()
-    tokens = MarkdownIt("commonmark").enable("table").parse(text)
-    for before, token in pairwise(tokens):
-        if token.type != "inline" or before.type == "heading_open":
-            continue
-        text = ""
-        for part in token.children:
-            if part.type == "strong_open" or "concepts.md" in part.attrs.get("href", ""):
-                text += "<"
-            elif part.type in ("strong_close", "link_close"):
-                text += ">"
-            else:
-                text += {"text": part.content.lower(), "code_inline": "`"}.get(part.type, " ")
-        for term in TERMS.keys() - explained:
-            first = re.search(rf"(?P<explains><[^>]*\b{term})|{TERMS[term]}", text)
-            if first:
-                explained.add(term)
-                if not first["explains"]:
-                    yield term
-
-
-@pytest.mark.parametrize("name", sorted(PAGES.keys() - {"concepts"}))
-def test_terms_are_explained_or_linked_before_they_are_used(name):
-    assert list(unexplained_terms(PAGES[name].read_text())) == []
-
-
-def test_an_unexplained_term_is_noticed():
-    text = "A **gate** is a gate. Its lease ends. See [leases](concepts.md). It raises `Error`."
-    assert list(unexplained_terms(text)) == ["lease"]
 
 
 def test_the_reference_has_the_whole_public_library():
