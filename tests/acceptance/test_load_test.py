@@ -91,8 +91,10 @@ async def test_it_knows_how_long_a_store_that_has_just_started_elects_no_master(
     config = ["appendfsync everysec"]  # so a crash may have lost an earlier lock
     async with EmbeddedServer(tmp_path / "store", tcp=True, extra_config=config) as server:
         place = StorePlace(server.url, tmp_path, None)
-        async with place.line() as line:
-            await line.ask("CLIENT", "PAUSE", 600)  # longer than one request for the lock may take
+        async with place.connection() as connection:
+            await connection.ask(
+                "CLIENT", "PAUSE", 600
+            )  # longer than one request for the lock may take
         assert 20 < await place.no_master_s(30) <= 31.1
         assert await place.no_master_s(-1) == 0
 
