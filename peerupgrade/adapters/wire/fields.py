@@ -177,18 +177,18 @@ def _to_fields(value: object) -> _Fields:
         if key_name:
             fields[name] = item.text if item else ""
             fields[key_name] = item.key if item else ""
-        elif item is None:  # most fields need no call, and every node does this in a raise
+        elif item is None or item is False:  # most fields need no call, which matters in a raise
             fields[name] = ""
         elif type(item) is int:
             fields[name] = str(item)
+        elif type(item) is str and item.isascii():
+            fields[name] = item
         else:
             fields[name] = _to_field(item)
     return fields
 
 
 def _to_field(item: object) -> str | dict[str, str]:
-    if item is False:
-        return ""
     if isinstance(item, str):
         return _clean(item)
     if isinstance(item, int):

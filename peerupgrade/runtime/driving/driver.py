@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from math import inf
 from random import SystemRandom
 from typing import Any
 
@@ -20,7 +21,12 @@ from peerupgrade.adapters.ports import Bus, Clock, Disk, LockServer, Store, Tran
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.core.explain.rollout_timeline import StepTimes
-from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, MemberMessage
+from peerupgrade.core.messages.broadcasts import (
+    Broadcast,
+    MasterHeartbeat,
+    MemberChanged,
+    MemberMessage,
+)
 from peerupgrade.core.messages.effects import (
     CallLock,
     CallStore,
@@ -65,6 +71,7 @@ from peerupgrade.runtime.program.tasks import Kept, Tasks
 
 log = logging.getLogger("peerupgrade")
 
+_TICK_S = 0.5
 _CANCELLED = Failed("it was cancelled")
 _UNANSWERED = LockReply(granted=False, answered=False)
 
@@ -102,6 +109,8 @@ class Driver:
     `on_input` is called after every input, with the events that the input has caused.
 
     Attributes:
+        on_tick: Is called after timers and the master's heartbeats, at most twice a second. Routine
+            checks thus need no timer of their own, and do not delay the messages of a raise.
         stopped: An event that is set once the node has stopped.
         failure: The error that stopped the node; None if it stopped on request or still runs.
         store_refusal: The store's last refusal of a write; None once it accepts writes again.
@@ -126,6 +135,8 @@ class Driver:
         self._steps = StepTimes()
         self._measured = application.measured
         self._on_input = on_input
+        self.on_tick: Callable[[], None] = lambda: None
+        self._next_tick_s = -inf
         self._timers: dict[Timer, asyncio.TimerHandle] = {}
         self._members_subscription: Kept | None = None
         self._member_messages: list[MemberMessage] = []  # received in this loop iteration
@@ -279,7 +290,14 @@ class Driver:
             old.cancel()
         delay_s = max(0.0, effect.at_s - self._ports.clock.now_s())
         fired = TimerFired(effect.timer, effect.token)
-        self._timers[effect.timer] = self._loop.call_later(delay_s, self.feed, fired)
+        self._timers[effect.timer] = self._loop.call_later(delay_s, self._tick, fired)
+
+    def _tick(self, event: Input) -> None:
+        self.feed(event)
+        now_s = self._ports.clock.now_s()
+        if now_s >= self._next_tick_s and not self.stopped.is_set():
+            self._next_tick_s = now_s + _TICK_S
+            self.on_tick()
 
     def _persist(self, effect: Persist) -> None:
         state = effect.state
@@ -322,7 +340,8 @@ class Driver:
                 return
             if self._member_messages:
                 self._feed_member_messages()
-            self.feed(BroadcastReceived(message, members))
+            feed = self._tick if isinstance(message, MasterHeartbeat) else self.feed
+            feed(BroadcastReceived(message, members))
 
         return self.tasks.keep(partial(self._ports.bus.listen, receive, members=members))
 

@@ -170,6 +170,7 @@ class Lifetime:
             core.session.receive_peer_record(told)  # it has no effects before the start
         self.guards.attach(ports.clock.now_s, self._are_children_drained)
         driver = Driver(core, ports, declared.application, self.guards, self._after_input)
+        driver.on_tick = self._check_process
         waiters = Waiters()
         self._reaper = Reaper(self._children, ports, driver) if self._children else None
 
@@ -378,13 +379,15 @@ class Lifetime:
             self._memory.update(membership)
             if self._parent is not None:
                 self._parent.leave_at_end(leave_of(membership))
-        if self._reaper is not None and self.state is State.RUNNING:
-            self._reaper.look()
-        if self.watch is not None:
-            self.watch.look()
         connected.waiters.notify()
         for callback in self._declared.after_input:
             callback()
+
+    def _check_process(self) -> None:
+        if self._reaper is not None and self.state is State.RUNNING:
+            self._reaper.look()
+        if self.watch is not None:
+            self.watch.update()
 
     def _publish(self, connected: ConnectedNode) -> None:
         """Bring up to date what other threads and forked processes know of the node."""

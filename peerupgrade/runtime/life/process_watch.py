@@ -32,7 +32,7 @@ from peerupgrade.runtime.life.declaration import Declaration
 
 _log = logging.getLogger("peerupgrade")
 
-_LOOK_S, _SLOW_LOOK_S, _REPORT_S = 0.5, 2.0, 1.0
+_SLOW_LOOK_S, _REPORT_S = 2.0, 1.0
 _RECOUNT_S = 10.0  # between reports that differ only in their counts; each wakes the master
 _LETS_GO = {
     None: "It holds the acting version back",
@@ -48,7 +48,7 @@ class ProcessWatch:
         self._declared, self._startup = declared, declared.startup
         self._connected, self._membership = connected, connected.core.membership
         self._is_timed = self._is_ending = False
-        self._next_look_s = self._counted_s = -inf
+        self._counted_s = -inf
         self._is_starting = connected.core.supervision is not None
         self._membership.process = self._report()  # for the admission
 
@@ -56,12 +56,6 @@ class ProcessWatch:
     def has_failed(self) -> bool:
         """True if an end of the process at this moment is a crash, however orderly it is."""
         return self._startup.is_pending or is_exiting_with_error() or self._report().failed > 0
-
-    def look(self) -> None:
-        """Call `update` now and then. The master's heartbeats make a timer unnecessary."""
-        if self._membership.now_s >= self._next_look_s:
-            self._next_look_s = self._membership.now_s + _LOOK_S
-            self._connected.loop.call_soon(self.update)
 
     def update(self) -> None:
         """Tell the node what has changed. Any thread may call this."""

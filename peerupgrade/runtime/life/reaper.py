@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from math import inf
 
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.driver import Driver, Ports
 from peerupgrade.runtime.forks.family import Children
-
-_LOOK_S = 0.5
 
 
 class Reaper:
@@ -19,19 +16,12 @@ class Reaper:
 
     def __init__(self, children: Children, ports: Ports, driver: Driver) -> None:
         self._children, self._ports, self._driver = children, ports, driver
-        self._next_s = -inf
         self._reaping = asyncio.Lock()
 
     def look(self) -> None:
-        """Begin to remove such members, if there are any.
-
-        This is called after each input. The master's heartbeats make a timer unnecessary.
-        """
-        now_s = self._ports.clock.now_s()
-        if now_s >= self._next_s and not self._reaping.locked():
-            self._next_s = now_s + _LOOK_S
-            if self._children.left_behind():  # mutant: reaper
-                self._driver.spawn(self.reap())
+        """Begin to remove such members, if there are any."""
+        if not self._reaping.locked() and self._children.left_behind():  # mutant: reaper
+            self._driver.spawn(self.reap())
 
     async def reap(self) -> None:
         """Remove them now. If the store fails, the rest are kept for the next call."""

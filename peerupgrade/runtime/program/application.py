@@ -179,9 +179,9 @@ class ApplicationRunner:
                 self._tasks.keep(partial(self._switch, effect))
             case Drain(behaviour, attempt):
                 # Threads and forks learn the new behaviour only at the end of this input. So the
-                # first look for operations of the old one must come later, in a task.
+                # first look for operations of the old one must come later.
                 # mutant: steady before drain
-                self._tasks.keep(partial(self._drain, behaviour, attempt))
+                asyncio.get_running_loop().call_soon(self._begin_drain, behaviour, attempt)
             case RunHooks():
                 self._hooks = self._tasks.keep(partial(self._run_hooks, effect))
             case StopHooks():
@@ -235,6 +235,12 @@ class ApplicationRunner:
             else:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
                 self._feed(Switched(effect.attempt))
+
+    def _begin_drain(self, behaviour: Behaviour, attempt: int) -> None:
+        if self._guards.are_drained(behaviour):
+            self._feed(Drained(attempt))
+        elif not self._tasks.is_closed:
+            self._tasks.keep(partial(self._drain, behaviour, attempt))
 
     async def _drain(self, behaviour: Behaviour, attempt: int) -> None:
         guards, patience_s = self._guards, _PATIENCE_S

@@ -24,13 +24,14 @@ _log = logging.getLogger("peerupgrade")
 
 _BLOCKED_S = 1.0
 _PAUSE_S = 0.5
+_thread_id = unpatched("_thread", "get_ident")
 
 
 @contextmanager
 def watching_loop() -> Iterator[None]:
     """Watch the running event loop during the block."""
     watched, key = _watched(), object()
-    watched[key] = asyncio.get_running_loop(), unpatched("_thread", "get_ident")()
+    watched[key] = asyncio.get_running_loop(), _thread_id()
     try:
         yield
     finally:
