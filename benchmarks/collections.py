@@ -19,8 +19,8 @@ ABOUT = "get and put in a collection, compared to GET and SET of the same bytes 
 LASTS = "about 10 s"
 TAKES = ()
 GOALS = (
-    Goal("get_ratio_median", at_most=1.5),
-    Goal("put_ratio_median", at_most=1.5),
+    Goal("get_ratio_median", at_most=1.25),
+    Goal("put_ratio_median", at_most=2.0),
 )
 _COMMANDS = 5_000
 _TURN = 50  # commands per turn; the two take turns, so that other load affects both

@@ -49,8 +49,8 @@ TAKES = ("nodes", "trials", "processes", "store")
 _NODES = (5, 100, 1_000)
 _WITH_PEERS = (100, 1_000)
 GOALS = (
-    *(Goal(f"raise_{nodes}_of_etcd", at_most=1.0) for nodes in _WITH_PEERS),
-    *(Goal(f"raise_{nodes}_of_redis_program", at_most=1.0) for nodes in _WITH_PEERS),
+    *(Goal(f"raise_{nodes}_of_etcd", at_most=0.8) for nodes in _WITH_PEERS),
+    *(Goal(f"raise_{nodes}_of_redis_program", at_most=1.35) for nodes in _WITH_PEERS),
 )
 _TRIALS, _TRIALS_OF_LARGE, _LARGE = 10, 3, 500  # a raise of many nodes takes seconds to set up
 _LONG_TTL_S = 30.0

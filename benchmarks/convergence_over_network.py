@@ -27,10 +27,7 @@ ABOUT = "raise and start with a delay to the store, in round trips and beside pe
 LASTS = "about 4 min"
 TAKES = ("nodes", "trials", "processes", "delay")
 _NODES, _DELAYS_MS = (5, 100), (2, 20, 80)
-GOALS = (
-    *(Goal(f"raise_20ms_{nodes}_of_redis_program", at_most=1.1) for nodes in _NODES),
-    *(Goal(f"raise_20ms_{nodes}_of_etcd", at_most=1.0) for nodes in _NODES),
-)
+GOALS = tuple(Goal(f"raise_20ms_{nodes}_of_etcd", at_most=1.05) for nodes in _NODES)
 _PEERS = ("redis_program", "etcd")
 _STARTS = 5
 

@@ -3,13 +3,16 @@
     python -P benchmarks/embedded_apps.py asgi|aiohttp PORT [STORE STATE_DIR]
 
 Without a store, the application has no node and does not import peerupgrade. This module imports
-nothing else of the benchmarks, so that a process loads only what an application would.
+nothing else of the benchmarks, so that a process loads only what an application would. Both
+variants import redis-py, as an application with a Redis server does.
 """
 
 from __future__ import annotations
 
 import sys
 from typing import TYPE_CHECKING
+
+import redis.asyncio  # noqa: F401 - see above
 
 if TYPE_CHECKING:
     from aiohttp import web

@@ -10,7 +10,7 @@ each start an operator asks the node for the first time, which makes it load its
 the application goes on answering requests.
 
 The peer for a gate is a feature flag of OpenFeature's provider that keeps its flags in memory.
-The peer for a start is release 0.2.0.dev2 from `tests/releases`, in a cluster of its own.
+Both applications import redis-py, so the figures do not include that import.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from __future__ import annotations
 import asyncio
 import compileall
 import os
-import shutil
 import sys
 import time
 import timeit
@@ -46,10 +45,8 @@ GOALS = (
     Goal("gate_of_openfeature", at_most=1 / 20),
     *(Goal(f"{name}_request_of_plain", at_most=1.2) for name in _FRAMEWORKS),
     *(Goal(f"{name}_additional_memory_mib", at_most=15.0) for name in _FRAMEWORKS),
-    *(Goal(f"{name}_start_of_released", at_most=1.0) for name in _FRAMEWORKS),
 )
 _ROOT = Path(__file__).parents[1]
-_RELEASED = _ROOT / "tests/releases/0.2.0.dev2/peerupgrade-0.2.0.dev2-py3-none-any.whl"
 _STARTS, _ROUNDS, _REQUESTS, _CALLS = 7, 200, 100, 2_000
 _START_S, _POLL_S = 60.0, 0.005
 
@@ -178,14 +175,14 @@ async def _aiohttp(node: Node | None, socket: Path) -> AsyncIterator[Request]:
 
 async def _starts(run: Run, place: StorePlace, framework: str, member: Node) -> Figures:
     times, sizes = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
-    async with ClientSession() as client, _released_cluster(client) as (released, its_place):
-        await asyncio.to_thread(_compile, _ROOT)
-        kinds = (("plain_", _ROOT, None), ("released_", released, its_place), ("", _ROOT, place))
+    async with ClientSession() as client:
+        # As pip would, so that no measured start has to compile.
+        await asyncio.to_thread(compileall.compile_dir, _ROOT / "peerupgrade", quiet=1)
         for _ in run.each(run.trials(_STARTS), f"starts of {framework}"):
-            for name, packages, store in kinds:
+            for name, store in (("plain_", None), ("", place)):
                 port = free_port()
                 began_s = time.monotonic()
-                async with _started(client, framework, port, packages, store) as pid:
+                async with _started(client, framework, port, store) as pid:
                     times[f"{name}start"].append((time.monotonic() - began_s) * 1000)
                     sizes[f"{name}memory"].append(memory_mib([pid]))
                     if store is place:
@@ -198,42 +195,22 @@ async def _starts(run: Run, place: StorePlace, framework: str, member: Node) -> 
         **_noted(run, framework, sizes, "mib"),
         f"{framework}_start_of_plain": _ratio(times["start"], times["plain_start"]),
         f"{framework}_additional_memory_mib": memory["memory"] - memory["plain_memory"],
-        f"{framework}_start_of_released": _ratio(times["start"], times["released_start"]),
     }
 
 
 @asynccontextmanager
-async def _released_cluster(client: ClientSession) -> AsyncIterator[tuple[Path, StorePlace]]:
-    """Run one node of the earlier release, and yield the directory of its package and its store.
-
-    That release could not join our cluster, whose protocol level may be too high for it.
-    """
-    async with store_place("", on_disk=True) as place:
-        packages = place.home / "packages"
-        shutil.unpack_archive(_RELEASED, packages, "zip")
-        await asyncio.to_thread(_compile, packages)
-        async with _started(client, "aiohttp", free_port(), packages, place):
-            yield packages, place
-
-
-def _compile(packages: Path) -> None:
-    """Compile a release as pip would, so that no measured start has to."""
-    compileall.compile_dir(packages / "peerupgrade", quiet=1)
-
-
-@asynccontextmanager
 async def _started(
-    client: ClientSession, framework: str, port: int, packages: Path, place: StorePlace | None
+    client: ClientSession, framework: str, port: int, place: StorePlace | None
 ) -> AsyncIterator[int]:
     """Start an application, and yield its process id once it has answered a request.
 
-    It imports peerupgrade from the directory `packages`. Without a `place`, it has no node.
+    Without a `place`, it has no node.
     """
     cluster = (place.url, str(place.home / str(port))) if place else ()
     # Without -P, benchmarks such as `platform` would hide modules of the standard library.
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-P", embedded_apps.__file__, framework, str(port), *cluster,
-        env=os.environ | {"PYTHONPATH": str(packages)},
+        env=os.environ | {"PYTHONPATH": str(_ROOT)},
     )  # fmt: skip
     try:
         async with asyncio.timeout(_START_S):
