@@ -65,6 +65,12 @@ def pytest_runtest_setup(item):
     allow_downloads(allowed=item.get_closest_marker("trial") is not None)
 
 
+@pytest.fixture(autouse=True, scope="session")
+def own_state_home(tmp_path_factory):
+    """A node without a state directory must not meet the contributor's own local clusters."""
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
+
+
 @pytest.fixture(autouse=True)
 def closed_sockets():
     """A test closes its sockets. Fixtures of wider scopes come earlier, so theirs may stay."""

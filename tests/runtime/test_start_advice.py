@@ -35,7 +35,8 @@ async def test_a_node_warns_if_it_forms_a_cluster_with_changes(tmp_path, caplog)
 
 
 @pytest.mark.asyncio
-async def test_a_refusal_in_a_local_cluster_names_start_over():
+async def test_a_refusal_in_a_local_cluster_names_start_over(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     async with Node(Settings(name="a", cluster="shop", installed="2.0", quarantine_s=0)):
         with pytest.raises(RefusedError, match="peerupgrade start-over --cluster shop"):
             async with Node(Settings(name="b", cluster="shop", installed="1.0")):
