@@ -16,15 +16,15 @@ pytestmark = pytest.mark.asyncio
 
 
 @pytest.mark.parametrize(
-    ("pong", "error"),
+    ("pong", "error", "text"),
     [
-        (b"+PONG\r\n", ConfigError),
-        (b"-NOAUTH Authentication required\r\n", ConfigError),
-        (b"-ERR max number of clients reached\r\n", UnavailableError),
-        (b"", UnavailableError),
+        (b"+PONG\r\n", ConfigError, "twemproxy"),
+        (b"-NOAUTH Authentication required\r\n", ConfigError, "twemproxy"),
+        (b"-ERR max number of clients reached\r\n", UnavailableError, "maxclients"),
+        (b"", UnavailableError, "closed"),
     ],
 )
-async def test_a_proxy_without_hello_is_told_from_a_server_that_is_down(pong, error):
+async def test_a_proxy_without_hello_is_told_from_a_server_that_is_down(pong, error, text):
     async def serve(reader, writer):
         if b"HELLO" not in await reader.read(1000) and pong:
             writer.write(pong)
@@ -32,7 +32,7 @@ async def test_a_proxy_without_hello_is_told_from_a_server_that_is_down(pong, er
         writer.close()
 
     async with answering(serve) as port:
-        with pytest.raises(error, match="twemproxy" if error is ConfigError else "closed"):
+        with pytest.raises(error, match=text):
             await link_to(f"redis://127.0.0.1:{port}", "a").connect()
 
 
