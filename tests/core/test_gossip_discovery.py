@@ -96,6 +96,14 @@ def test_a_master_contacts_unknown_members():
     assert introduced(gossip.introduce_members(200.0, members(""))) == []
 
 
+def test_a_master_contacts_a_node_that_has_left_only_if_it_has_joined_again():
+    for incarnation, greeted in ((OTHER.incarnation, []), (OTHER.incarnation + 1, [THERE])):
+        gossip = found(started())
+        gossip.excluded(1.5, "b", OTHER.incarnation)
+        listed = {"b": replace(member("b", gossip=THERE), incarnation=incarnation)}
+        assert introduced(gossip.introduce_members(2.0, listed)) == greeted
+
+
 def test_a_master_contacts_no_members_of_the_cluster_that_its_store_was_copied_from():
     """They have been silent since the server of this store began."""
     gossip = found(started())

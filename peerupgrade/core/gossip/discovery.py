@@ -8,10 +8,11 @@ member that does not answer is probed like a known node, and fails if it is gone
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from peerupgrade.core.messages.effects import CallStore, Effect, Requester
+from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.messages.replies import Reply, SeedsFound
 from peerupgrade.core.messages.requests import FindSeeds
 from peerupgrade.core.model.chance import Rng
@@ -93,7 +94,7 @@ class Discovery:
         self,
         now: float,
         members: Mapping[str, Member],
-        known: Collection[str],
+        known: Mapping[str, Heartbeat],
         unverified_since_ms: int,
     ) -> tuple[dict[str, str], list[Member]]:
         """Find the store's members that are not among the nodes `known` to gossip.
@@ -110,7 +111,7 @@ class Discovery:
         unknown = {
             member.id: member.gossip
             for member in members.values()
-            if member.id not in known
+            if _is_unknown(member, known.get(member.id))
             and member.gossips_here(unverified_since_ms)
             and member.gossips_in(self.network)
         }
@@ -121,3 +122,14 @@ class Discovery:
         return unknown, [
             member for member in silent if member.membership is MembershipState.SERVING
         ]
+
+
+def _is_unknown(member: Member, heard: Heartbeat | None) -> bool:
+    """True if gossip has never heard of a member, or has missed that it has joined again.
+
+    Nobody pings a node that has left. It may not find the others either, because a restarted store
+    has no addresses for the first node that returns to it.
+    """
+    if heard is None:
+        return True
+    return heard.condition is Condition.LEFT and heard.incarnation < member.incarnation

@@ -122,6 +122,18 @@ def test_seeds_with_partitions_that_once_failed(seed, what):
     assert run_seed(seed, 5, checks_in=False).problem == "", what
 
 
+def test_an_excluded_node_that_returns_to_a_restarted_store_is_found_by_gossip():
+    assert run_seed(73200962).problem == ""
+
+
+@pytest.mark.parametrize("seed", [62900365, 73001174])
+def test_two_primaries_of_a_split_store_can_assign_the_same_epoch(seed):
+    """The guarantees list this limit under "What is not promised"."""
+    problem = run_seed(seed).problem
+    assert problem.startswith("S4: epoch")
+    assert problem.endswith("was assigned twice")
+
+
 def test_operators_wait_for_the_rollback_of_a_single_node():
     assert run_seed(62901806).problem == ""
 
