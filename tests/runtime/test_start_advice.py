@@ -1,5 +1,9 @@
 """What a node says when it has probably met the wrong cluster, or the wrong store."""
 
+import asyncio
+import re
+import sys
+
 import pytest
 
 from peerupgrade import Node, RefusedError, Settings
@@ -41,3 +45,19 @@ async def test_a_refusal_in_a_local_cluster_names_start_over(tmp_path, monkeypat
         with pytest.raises(RefusedError, match="peerupgrade start-over --cluster shop"):
             async with Node(Settings(name="b", cluster="shop", installed="1.0")):
                 pass
+
+
+@pytest.mark.asyncio
+async def test_the_way_back_in_a_local_cluster_can_be_pasted():
+    old = Settings(name="b", cluster="shop", installed="1.0")
+    async with Node(Settings(name="a", cluster="shop", installed="2.0", quarantine_s=0)) as new:
+        await new.serve()
+        with pytest.raises(RefusedError) as refusal:
+            async with Node(old):
+                pass
+        words = re.search(r"peerupgrade downgrade [^;`]*", refusal.value.hint)[0].split()
+        assert "--store" not in words
+        command = await asyncio.create_subprocess_exec(sys.executable, "-m", *words)
+        assert await command.wait() == 0
+        async with Node(old) as node:
+            assert not node.is_active("2.0")

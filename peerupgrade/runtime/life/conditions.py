@@ -178,8 +178,8 @@ class NodeConditions:
                 raise failed
             is_starting = membership.state is NodeState.STARTING and not patient
             snapshot = await self._snapshot() if is_starting else None
-            name = membership.config.id
-            if snapshot and (stuck := stuck_verification(snapshot, name, self._cluster)):
+            config = membership.config
+            if snapshot and (stuck := stuck_verification(snapshot, config, self._cluster)):
                 raise stuck
         if not self._may_serve():
             raise self._below_acting_error()

@@ -19,14 +19,16 @@ from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.settings import Settings
 
 
-def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> UnavailableError | None:
+def stuck_verification(
+    snapshot: Snapshot, config: NodeConfig, cluster: str
+) -> UnavailableError | None:
     """Return an error if a restarted store will admit no node until an operator acts, or None.
 
     After a restart, the store admits nobody until each member has either checked it for lost
     writes, or lost its lease. A dead member without a lease therefore blocks the store until an
     operator starts or removes that member.
 
-    `name` is the node that waits to be admitted, for the error message.
+    `config` is that of the node that waits to be admitted, for the error message.
     """
     if snapshot.now_ms < snapshot.quarantine_until_ms:
         return None
@@ -35,10 +37,10 @@ def stuck_verification(snapshot: Snapshot, name: str, cluster: str) -> Unavailab
     if not stuck:
         return None
     return UnavailableError(
-        f"node {name!r} cannot join, because the store has restarted and is not verified:"
+        f"node {config.id!r} cannot join, because the store has restarted and is not verified:"
         f" {'; '.join(blocker.evidence for blocker in stuck)}",
         hint=f"start {stuck[0].subject} again; or, if it is gone for good: peerupgrade exclude"
-        f" {stuck[0].subject} --confirm-stopped --reason gone --cluster {cluster} --store URL",
+        f" {stuck[0].subject} --confirm-stopped --reason gone {_target(config, cluster)}",
     )
 
 
@@ -54,7 +56,17 @@ def no_election(name: str, failures: Sequence[Failed]) -> UnavailableError:
 
 def downgrade_command(config: NodeConfig, cluster: str) -> str:
     """Return the command that lowers the acting version to the release that this node has."""
-    return f"peerupgrade downgrade start {config.installed} --cluster {cluster} --store URL"
+    return f"peerupgrade downgrade start {config.installed} {_target(config, cluster)}"
+
+
+def _target(config: NodeConfig, cluster: str) -> str:
+    """Return the options with which a command reaches this node's cluster."""
+    return f"--cluster {cluster}" if _is_local(config) else f"--cluster {cluster} --store URL"
+
+
+def _is_local(config: NodeConfig) -> bool:
+    """True if the nodes start their own store. It has no URL to give, so commands ask a node."""
+    return bool(config.store) and "://" not in config.store
 
 
 def late_rollback(
@@ -69,7 +81,8 @@ def late_rollback(
         return error  # the command would turn off the changes of another application
     command = downgrade_command(config, cluster)
     evidence = "; ".join(obstacle.evidence for obstacle in obstacles(snapshot, config.installed))
-    way_back = f"to return to this release, run: {command}"
+    when = " while a newer node answers commands" if _is_local(config) else ""
+    way_back = f"to return to this release{when}, run: {command}"
     if evidence:
         way_back = f"`{command}` would admit this release, but is refused as unsafe: {evidence}"
     return RefusedError(error.message, rule=error.rule, hint=f"{error.hint}; or, {way_back}")
