@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.posix import IS_POSIX, unsupported
 from peerupgrade.adapters.stdout import buffer_stdout
+from peerupgrade.base.reading.guesses import means_store
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
 from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
@@ -27,10 +28,15 @@ if TYPE_CHECKING:
 _HELP = """Upgrade a cluster node by node. All nodes operate at the lowest version that is
 installed anywhere, and switch to the new one once the last node has it.
 
-  peerupgrade demo                             watch an upgrade
-  peerupgrade node --name n1 --installed 1.0   run a node
-  peerupgrade status                           show the cluster it belongs to
-  peerupgrade why                              explain what the upgrade waits for
+Watch an upgrade:
+
+    peerupgrade demo
+
+Or run a node, and ask from another terminal how its cluster is doing:
+
+    peerupgrade node --name n1 --installed 1.0 --on-stop stay
+    peerupgrade status
+    peerupgrade why
 """
 
 # Commands that people guess in an emergency, and the real ones to suggest.
@@ -169,7 +175,7 @@ def _app() -> App:
 
 def _message(error: CycloptsError) -> str:
     from cyclopts import CoercionError, MissingArgumentError, UnknownCommandError
-    from cyclopts.exceptions import UnusedCliTokensError
+    from cyclopts.exceptions import UnknownOptionError, UnusedCliTokensError
 
     from peerupgrade.cli.commands import ending_with
 
@@ -179,6 +185,10 @@ def _message(error: CycloptsError) -> str:
         words = " ".join((*(error.command_chain or ()), error.unused_tokens[0]))
         if meant := _MEANT.get(words) or ", or ".join(ending_with(error.unused_tokens[0])):
             return f'there is no command "{words}": did you mean {meant}?'
+    if isinstance(error, UnknownOptionError):
+        option = (error.token.keyword or error.token.value).partition("=")[0]
+        if means_store(option) and any("--store" in one.names for one in error.argument_collection):
+            return f"Unknown option: {option}. Did you mean --store?"
     if isinstance(error, CoercionError) and error.target_type is float and error.token is not None:
         return f"{error.token.keyword} is {error.token.value!r}, not a number"
     # If the option was given without its value, or is misspelt, the parser's own message is better.
@@ -242,6 +252,8 @@ def _report_error(error: PeerUpgradeError) -> int:
     if _debugging():
         _print_traceback(error)
     print(f"peerupgrade: {pasteable(' '.join(str(error).split()))}", file=sys.stderr)
+    for note in getattr(error, "__notes__", ()):
+        print(masked(note), file=sys.stderr)
     return error.exit_code
 
 

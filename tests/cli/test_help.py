@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from dataclasses import replace
@@ -96,3 +97,15 @@ def test_a_deprecated_command_works_and_warns(run, monkeypatch):
     assert (code, len(out)) == (ExitCode.OK, 45)
     assert err == "peerupgrade: keygen is deprecated: use keyring add --new\n"
     assert "Deprecated: use keyring add --new." in " ".join(run("keygen", "--help")[1].split())
+
+
+def test_no_example_runs_a_node_that_one_ctrl_c_could_lock_out(helps):
+    """The last old node lets the version rise if it leaves, and is then too old to return."""
+    examples = re.findall(r"^ *peerupgrade node --.*", "\n".join(helps.values()), re.MULTILINE)
+    assert examples
+    assert [line for line in examples if "--on-stop stay" not in line] == []
+
+
+def test_the_options_of_a_first_node_come_first(helps):
+    first = re.findall(r"^│ (--[\w-]+)", helps["node"].split("╭")[1], re.MULTILINE)
+    assert set(first) == {"--name", "--cluster", "--installed", "--store", "--on-stop", "--run"}

@@ -8,6 +8,7 @@ import re
 import select
 import signal
 import sys
+import termios
 import time
 
 import pytest
@@ -78,9 +79,14 @@ def test_without_a_terminal_it_is_the_status(node, run):
     assert run("top") == run("status", "--watch") == run("status")
 
 
-def test_ctrl_c_ends_it_and_restores_the_terminal():
+@pytest.mark.parametrize(
+    ("end", "code"),
+    [(b"xq", ExitCode.OK), (signal.SIGINT, ExitCode.OK), (signal.SIGTERM, -signal.SIGTERM)],
+)
+def test_a_key_or_a_signal_ends_it_and_restores_the_terminal(end, code):
     with serving(FakeNode()) as (url, _):
         ours, theirs = pty.openpty()
+        modes = termios.tcgetattr(ours)
         command = [sys.executable, "-m", "peerupgrade", "top", "--server", url]
         process = popen(command, stdin=theirs, stdout=theirs, stderr=theirs)
         os.close(theirs)
@@ -88,13 +94,17 @@ def test_ctrl_c_ends_it_and_restores_the_terminal():
         while b"acting" not in output:
             assert select.select([ours], [], [], 30)[0]
             output += os.read(ours, 65536)
-        process.send_signal(signal.SIGINT)
+        if isinstance(end, bytes):
+            os.write(ours, end)
+        else:
+            process.send_signal(end)
         while select.select([ours], [], [], 30)[0]:
             try:
                 output += os.read(ours, 65536)
             except OSError:  # the terminal has no other end any more
                 break
-        assert process.wait(timeout=120) == ExitCode.OK
+        assert process.wait(timeout=120) == code
+        assert termios.tcgetattr(ours) == modes
         os.close(ours)
     assert output.endswith(b"\x1b[?1049l\x1b[?25h") or b"\x1b[?1049l" in output[-40:]
     assert b"Traceback" not in output

@@ -14,6 +14,7 @@ from typing import Any, get_origin
 
 from peerupgrade.base.reading import texts
 from peerupgrade.base.reading.declarations import Declaration, check
+from peerupgrade.base.reading.guesses import closest_name
 from peerupgrade.errors import ConfigError
 
 _log = logging.getLogger(__name__)
@@ -55,10 +56,8 @@ def unknown_variables(
     """Yield each variable that is meant for peerupgrade but is not `known`, with a hint."""
     for variable in sorted(os.environ.keys() - {*known, *tolerated, *_OTHER_VARIABLES}):
         if _OURS.match(variable) and not _OF_KUBERNETES.search(variable):
-            from difflib import get_close_matches
-
-            close = get_close_matches(variable.upper(), known, n=1, cutoff=0.8)
-            yield variable, f"did you mean {close[0]}?" if close else "see peerupgrade settings"
+            close = closest_name(variable.upper(), known, variable_name("store"), cutoff=0.8)
+            yield variable, f"did you mean {close}?" if close else "see peerupgrade settings"
 
 
 def from_variables(

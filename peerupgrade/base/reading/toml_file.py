@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping
-from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
+from peerupgrade.base.reading.guesses import closest_name
 from peerupgrade.base.reading.texts import read_file, warn_once
 from peerupgrade.errors import ConfigError
 
@@ -55,8 +55,8 @@ def read_toml(
     contents = parse_toml(path, text)
     for key, value in contents.items():
         if key not in known:
-            close = get_close_matches(key, known, n=1)
-            hint = f"did you mean {close[0]!r}?" if close else f"known keys: {', '.join(known)}"
+            close = closest_name(key, known, "store")
+            hint = f"did you mean {close!r}?" if close else f"known keys: {', '.join(known)}"
             if isinstance(value, dict) and value.keys() & set(known):
                 hint = f"remove the line [{key}], because these keys stand above all tables"
             raise ConfigError(f"{path} has the unknown key {key!r}", hint=hint)

@@ -70,8 +70,8 @@ async def status(
 async def top(*, target: Target = DEFAULT) -> int:
     """Watch the cluster, its rollout and what it waits for, on a live screen.
 
-    Ctrl-C ends it. The screen shows what needs an operator first. If the answering node
-    goes away, the last state remains, and another node on this machine is asked.
+    Press q or Ctrl-C to quit. The screen shows what needs an operator first. If the answering
+    node goes away, the last state remains, and another node on this machine is asked.
     Without a terminal, or with -o json, this is the same as `status`.
 
     Examples:

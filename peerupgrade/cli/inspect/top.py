@@ -27,6 +27,7 @@ from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.target import Target, choose
 from peerupgrade.cli.terminal import descriptions
+from peerupgrade.cli.terminal.quitting import cancelled_by_q
 from peerupgrade.cli.terminal.rollout_progress import goal_text, has_step, rollout_text, step_text
 from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
@@ -57,14 +58,14 @@ class Answers:
 
 
 async def show_live_screen(target: Target) -> int:
-    """Show and refresh the screen of `peerupgrade top` until interrupted, then return 0.
+    """Show and refresh the screen of `peerupgrade top` until the user quits, then return 0.
 
     Raises:
         PeerUpgradeError: The first request to a node fails.
     """
     screen = TopScreen(await _ask(target))
     console = Console(highlight=False, markup=False)
-    with Live(screen, console=console, screen=True, refresh_per_second=4):
+    with cancelled_by_q(), Live(screen, console=console, screen=True, refresh_per_second=4):
         try:
             while True:
                 await asyncio.sleep(_INTERVAL_S)
@@ -73,7 +74,7 @@ async def show_live_screen(target: Target) -> int:
                 # The node may be restarting for its own upgrade.
                 except (NotFoundError, UnavailableError) as error:
                     screen.problem = str(error)
-        except asyncio.CancelledError:  # Ctrl-C
+        except asyncio.CancelledError:  # q or Ctrl-C
             return ExitCode.OK
 
 

@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
 from collections.abc import Mapping
 from dataclasses import fields
 from typing import Annotated, Any, get_origin
 
-from cyclopts import Parameter
+from cyclopts import Group, Parameter
 
-from peerupgrade.agent.config.configuration import DECLARED, warnings
+from peerupgrade.agent.config.configuration import DECLARED, unknown_version, warnings
 from peerupgrade.base.reading.declarations import Declaration
+from peerupgrade.base.reading.missing import SeveralMissingError
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.terminal.show import print_message
 
+_FIRST_SETTINGS = ("name", "cluster", "installed", "store", "on_stop", "run")
+_FIRST_GROUP = Group("A first node", sort_key=-1)
+
 
 def _option(declared: Declaration) -> Option:
+    if declared.name in _FIRST_SETTINGS:
+        return declared, declared.plain, (Parameter(group=_FIRST_GROUP),)
     if get_origin(declared.plain) is Mapping:
         return declared, tuple[str, ...], (Parameter(metavar="KEY=VALUE..."),)
     if declared.plain is bool:
@@ -53,6 +61,10 @@ def node(
 ) -> int:
     """Run a node beside a program written in any language.
 
+    A node needs a name and its installed version. With --on-stop stay, the cluster waits for
+    a node that you have stopped. Otherwise, stopping the last old node finishes the upgrade, and
+    that node is too old to return.
+
     SIGTERM, SIGINT and the end of its terminal stop the node. SIGHUP makes it read
     the installed version and its settings again. After an upgrade of peerupgrade
     itself, or a change of settings, SIGUSR2 replaces the agent, while its program keeps
@@ -65,10 +77,10 @@ def node(
     every user of the machine.
 
     Examples:
-        peerupgrade node --name n1 --cluster shop --installed 1.0
-        peerupgrade node --name n1 --cluster shop --installed-command "cat VERSION"
-        peerupgrade node --name n1 --cluster shop --installed-package app --run app
-        peerupgrade node --config node.toml --store-file /run/secrets/store
+        peerupgrade node --name n1 --cluster shop --installed 1.0 --on-stop stay
+        peerupgrade node --name n1 --installed-command "cat VERSION" --on-stop stay
+        peerupgrade node --name n1 --installed-package app --run app --on-stop stay
+        peerupgrade node --config node.toml --store-file store.txt --on-stop stay
     """
     from peerupgrade.agent.agent import run_agent
     from peerupgrade.agent.program.handover import CHECKED
@@ -77,7 +89,19 @@ def node(
     given = {name: value for name, value in values.items() if value is not None}
     for warning in warnings(given):
         print_message(warning)
-    code = run_agent(given, config, check=check)
+    try:
+        code = run_agent(given, config, check=check)
+    except SeveralMissingError as error:
+        if not given and config is None and str(unknown_version()) in map(str, error.missing):
+            error.add_note(f"\nTo try a first node, run:\n\n    {_first_command()}")
+        raise
     if check:
         print(CHECKED)
     return code
+
+
+def _first_command() -> str:
+    """Return a command for a first node. After `python -m`, the script may not be on the PATH."""
+    is_module = sys.argv[0].endswith("__main__.py")
+    python = f"{shlex.quote(sys.orig_argv[0])} -m " if is_module else ""
+    return f"{python}peerupgrade node --name n1 --cluster trial --installed 1.0 --on-stop stay"
