@@ -2,7 +2,7 @@
 
 For example:
 
-    settings = Settings(name="a", cluster="shop", installed="2.0", store="redis://...")
+    settings = Settings(name="a", cluster="shop", installed="2.0", on_stop="stay")
     async with Node(settings) as node:
         if node.is_active("2.0"):
             ...
@@ -19,6 +19,7 @@ from peerupgrade.adapters.compat.names import EXPORTS, export
 
 if TYPE_CHECKING:
     from peerupgrade.api.client import Client
+    from peerupgrade.core.explain.node_status import NodeStatus
     from peerupgrade.core.explain.notifications import Notification
     from peerupgrade.core.model.checks import Check
     from peerupgrade.core.model.probing import Probing
@@ -40,14 +41,15 @@ if TYPE_CHECKING:
         UnknownMemberError,
         VersionError,
     )
-    from peerupgrade.runtime.collections.collection import Collection, Record
+    from peerupgrade.runtime.collections.collection import Collection, Record, WriteBatch
     from peerupgrade.runtime.node import Node
+    from peerupgrade.runtime.operators.operations import Operations
     from peerupgrade.runtime.program.hook_callbacks import StepContext
     from peerupgrade.runtime.program.peers import Peer
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
-__version__ = "0.2.0.dev4"
+__version__ = "0.2.0"
 
 __all__ = [
     "BuiltInSteps",
@@ -60,8 +62,10 @@ __all__ = [
     "DiskError",
     "Node",
     "NodeError",
+    "NodeStatus",
     "NotFoundError",
     "Notification",
+    "Operations",
     "OutageError",
     "Peer",
     "PeerUpgradeError",
@@ -78,6 +82,7 @@ __all__ = [
     "UnavailableError",
     "UnknownMemberError",
     "VersionError",
+    "WriteBatch",
     "__version__",
 ]
 __all__ += list(EXPORTS)
@@ -88,13 +93,16 @@ _HOMES = {
     "Client": "peerupgrade.api.client",
     "Collection": "peerupgrade.runtime.collections.collection",
     "Node": "peerupgrade.runtime.node",
+    "NodeStatus": "peerupgrade.core.explain.node_status",
     "Notification": "peerupgrade.core.explain.notifications",
+    "Operations": "peerupgrade.runtime.operators.operations",
     "Peer": "peerupgrade.runtime.program.peers",
     "Probing": "peerupgrade.runtime.node",
     "Record": "peerupgrade.runtime.collections.collection",
     "Settings": "peerupgrade.settings",
     "StepContext": "peerupgrade.runtime.program.hook_callbacks",
     "TurnContext": "peerupgrade.runtime.program.turn_callbacks",
+    "WriteBatch": "peerupgrade.runtime.collections.collection",
 }
 
 

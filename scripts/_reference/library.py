@@ -23,8 +23,9 @@ from peerupgrade.guide import heading_id
 # Module -> the names that its users import, in the order of the page.
 IMPORTED = {
     "peerupgrade": (
-        *("Node", "Settings", "Collection", "Record", "StepContext", "TurnContext"),
-        *("Check", "Probing", "Peer", "Notification", "BuiltInSteps", "Client"),
+        *("Node", "NodeStatus", "Operations", "Settings", "Collection", "WriteBatch", "Record"),
+        *("StepContext", "TurnContext", "Check", "Probing", "Peer", "Notification"),
+        *("BuiltInSteps", "Client"),
     ),
     "peerupgrade.integrations.aiohttp": ("add_node",),
     "peerupgrade.integrations.asgi": ("NodeMiddleware",),
@@ -43,14 +44,6 @@ IMPORTED = {
         "Installed",
         "VirtualTimeLoop",
     ),
-}
-# Class -> classes that users only get from its methods, as "module:name".
-_RETURNED = {
-    "Node": (
-        "peerupgrade.core.explain.node_status:NodeStatus",
-        "peerupgrade.runtime.operators.operations:Operations",
-    ),
-    "Collection": ("peerupgrade.runtime.collections.collection:WriteBatch",),
 }
 _NOT_CREATED_BY_USERS = {
     *("Collection", "Record", "StepContext", "TurnContext", "Notification", "BuiltInSteps"),
@@ -81,10 +74,6 @@ def _paragraphs() -> Iterator[str]:
             yield from _public(
                 getattr(import_module(module), name), f"from {module} import {name}\n\n"
             )
-            for place in _RETURNED.get(name, ()):
-                home, _, returned = place.partition(":")
-                yield f"## `{returned}`"
-                yield from _public(getattr(import_module(home), returned), "")
 
 
 def _public(thing: Any, import_line: str) -> Iterator[str]:

@@ -9,6 +9,7 @@ import pytest
 import yaml
 from lightkube import codecs
 
+from peerupgrade import __version__
 from peerupgrade.agent.config.configuration import DECLARED
 from tests.support import helm
 from tests.support.programs import program
@@ -157,3 +158,9 @@ def test_the_packed_chart_is_the_chart(tmp_path):
 def test_every_variable_is_a_setting(name):
     used = set(re.findall(r"\bPEERUPGRADE_([A-Z_]+)\b", (DEPLOY / name).read_text()))
     assert used - {"ACTING"} <= {setting.upper() for setting in DECLARED}
+
+
+def test_every_image_of_peerupgrade_has_the_version_of_the_package():
+    text = "".join(file.read_text() for file in DEPLOY.rglob("*") if file.is_file())
+    tags = set(re.findall(r"peerupgrade:(\d+(?:\.\w+)+)", text))
+    assert tags == {__version__}, "run scripts/reference"

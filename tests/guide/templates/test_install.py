@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import sysconfig
+import tarfile
 
 import pytest
 
@@ -16,9 +17,13 @@ def run(*command, **options):
 
 
 @pytest.mark.trial(ci=True)
-def test_a_wheel_does_the_main_job(tmp_path):
+def test_a_wheel_from_the_sdist_does_the_main_job(tmp_path):
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check")
-    run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", tmp_path, ".")
+    run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path)
+    (sdist,) = tmp_path.glob("peerupgrade-*.tar.gz")
+    with tarfile.open(sdist) as archive:
+        assert [name for name in archive.getnames() if name.endswith(".whl")] == []
+    run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", tmp_path, sdist)
     (wheel,) = tmp_path.glob("peerupgrade-*.whl")
     run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv")
     run(*pip, "--python", tmp_path / "venv", "install", "--no-deps", wheel)
