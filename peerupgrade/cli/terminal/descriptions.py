@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 
 from peerupgrade.api.concerns import find_concerns, shown_code
+from peerupgrade.api.screen_words import ON_UNHEALTHY, shown_author
 from peerupgrade.api.structs.board import Concern
 from peerupgrade.api.structs.conversion import CollectionProgress
 from peerupgrade.api.structs.status import Blocker, Finding, Hold, Repartition
@@ -14,23 +14,16 @@ from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
 from peerupgrade.core.calendar.windows import with_zones
-from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.names import join_names
-from peerupgrade.core.model.rollout_options import ONE_BY_ONE, OnUnhealthy, Strategy, to_options
+from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy, to_options
 
 _BAR_CHARS = 20
-_ROLLOUT_ID = re.compile(r"\d+\.\d+")
 # Options of a rollout that are not shown as their name and value.
 _IN_OTHER_WORDS = (
     *("budget", "budget_percent", "one_zone", "canary", "order_by"),
     *("not_before", "windows", "failures", "on_unhealthy"),
 )
 _USUAL = to_options(ONE_BY_ONE)
-_ON_UNHEALTHY = {
-    OnUnhealthy.PAUSE: "pause if an upgraded node becomes unhealthy",
-    OnUnhealthy.NODE: "roll back a node that becomes unhealthy",
-    OnUnhealthy.ALL: "roll back all nodes if an upgraded one becomes unhealthy",
-}
 
 
 def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bool = False) -> None:
@@ -58,8 +51,8 @@ def concern_lines(one: Concern) -> tuple[str, str]:
 
 
 def author_text(by: str) -> str:
-    """Name the author of a change or the owner of a slot. A rollout's id looks like a version."""
-    return "the rollout" if _ROLLOUT_ID.fullmatch(rollout_of(by)) else plain(by)
+    """Name the author of a change or the owner of a slot, for a terminal."""
+    return plain(shown_author(by))
 
 
 def hold_text(hold: Hold, now_ms: int | None) -> str:
@@ -132,7 +125,7 @@ def _options(strategy: Strategy, failed: int) -> Iterator[str]:
         yield f"only {with_zones(strategy.windows)}"
     if strategy.failures:
         yield f"{failed} of {strategy.failures} tolerated failures"
-    yield _ON_UNHEALTHY[strategy.on_unhealthy]
+    yield ON_UNHEALTHY[strategy.on_unhealthy]
 
 
 def print_findings(findings: Iterable[Finding]) -> None:
