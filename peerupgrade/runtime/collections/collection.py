@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import logging
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
@@ -347,12 +346,11 @@ class Collection:
         return origin, operating, await self._ask(Write(origin, self.name, wire))
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
-        sizes = Counter[str]()
-        for change in wire:  # keys are sent, too, and a batch may write the same key many times
-            sizes[change.key] += len(change.key.encode()) + len(
-                change.payload if isinstance(change, Put) else b""
-            )
-        total = sizes.total()
+        sizes: dict[str, int] = {}
+        for change in wire:
+            payload = change.payload if isinstance(change, Put) else b""
+            sizes[change.key] = sizes.get(change.key, 0) + len(change.key.encode()) + len(payload)
+        total = sum(sizes.values())
         if total > _BYTES_MAX:
             largest = max(sizes, key=sizes.__getitem__)
             raise DataError(
