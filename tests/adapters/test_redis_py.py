@@ -99,9 +99,9 @@ async def test_a_command_that_has_failed_is_not_sent_later(server):
             with hanging(server), pytest.raises(TimeoutError):
                 await asyncio.wait_for(ask(connection, "SET", "theirs", LARGE), 0.1)
         async with ours(server.url) as connection:
-            connection.timeout_s = 0.02
-            with hanging(server), pytest.raises(TimeoutError):
-                await connection.ask("SET", "ours", LARGE)
+            with hanging(server):
+                await asyncio.wait([connection.begin("SET", "ours", LARGE)], timeout=0.1)
+                connection.lose(TimeoutError())
         await eventually(has_ended)
         assert await admin.ask("KEYS", "*") == ["theirs"]
 
