@@ -42,6 +42,11 @@ def test_changes_are_sorted_by_what_applies_them(reload):
     assert len(reload()) == 2, "what was applied is in force; the rest still is not"
 
 
+def test_a_new_socket_of_the_program_needs_its_restart(reload):
+    (said,) = reload('run = "x"\nrun_listen = ["127.0.0.1:8001"]\n')
+    assert said.endswith("together with its program: run, run_listen")
+
+
 def test_the_contents_of_files_count(reload):
     assert reload(tokens="ann read another-token-0123456789")[0].endswith(" applied: tokens")
     (said,) = reload(store="redis://:pw@h")

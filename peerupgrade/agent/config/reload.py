@@ -22,7 +22,7 @@ TOKENS = frozenset(("token", "tokens"))
 _ACCESS = "store (its password)"
 _APPLIED = _VERSIONS | DETAILS | TOKENS | {_ACCESS}
 # The cluster knows the member by these, or its program has been started with them.
-_RESTART = frozenset(("name", "cluster", "state_dir", "run"))
+_RESTART = frozenset(("name", "cluster", "state_dir", "run", "run_listen"))
 
 
 class Reload:
