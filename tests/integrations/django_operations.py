@@ -166,6 +166,14 @@ def test_a_release_is_safe_or_named(name):
     assert (deploys.schema(), deploys.recorded()) == expected
 
 
+def test_a_replaced_primary_key_is_not_taken_for_a_rename():
+    deploys.wipe()
+    deploys.deploy(FIRST)
+    key = m.AlterField("item", "fax", models.TextField(primary_key=True))
+    with pytest.raises(CommandError, match="Keep the old primary key"):
+        deploys.deploy(then(FIRST, m.RemoveField("item", "id"), key))
+
+
 @pytest.fixture
 def old():
     deploys.wipe()

@@ -56,7 +56,12 @@ class OldRelease:
         table, olds, news = before._meta.db_table, _fields(before), _fields(after)
         if gone := sorted(olds.keys() - news.keys()):
             lost = (Place(table, column) for column in gone)
-            yield from (_loss(operation, place) for place in lost if place in self.places)
+            is_renamed = bool(news.keys() - olds.keys())
+            yield from (
+                _loss(operation, place, is_renamed=is_renamed)
+                for place in lost
+                if place in self.places
+            )
             return
         for column, new in news.items():
             place, old = Place(table, column), olds.get(column)
@@ -109,9 +114,11 @@ class OldRelease:
         return has_shared_default(new)
 
 
-def _loss(operation: Any, place: Place) -> Hazard:
+def _loss(operation: Any, place: Place, *, is_renamed: bool = True) -> Hazard:
     remedy = "Deploy a release that no longer uses it first."
-    if isinstance(operation, (*RENAMES, migrations.AlterField, migrations.AlterModelTable)):
+    if not is_renamed and getattr(getattr(operation, "field", None), "primary_key", False):
+        remedy = "Keep the old primary key, and give the other field unique=True."
+    elif isinstance(operation, (*RENAMES, migrations.AlterField, migrations.AlterModelTable)):
         option = "db_column" if place.column else "db_table"
         remedy = f'Keep the name in the database with {option}="{place.column or place.table}".'
     return Hazard(f"The old release still uses {place}.", remedy, lost=place)
