@@ -30,7 +30,7 @@ LASTS = "about 5 min"
 TAKES = ("nodes", "processes", "store")
 GOALS = (
     Goal("agent_cpu_share", at_most=0.005),
-    Goal("agent_memory_mib", at_most=60.0),
+    Goal("agent_memory_mib", at_most=70.0),  # redis-py takes about 10
     Goal("store_commands_per_node_s_5", at_most=0.2),
     Goal("store_commands_per_node_s_200", at_most=0.2),
 )

@@ -16,7 +16,14 @@ import psutil
 from peerupgrade.adapters.embedded.address import free_port
 
 # These run until they are stopped, so each gets a terminal of its own.
-_FOREGROUND = re.compile(r"(python -m )?peerupgrade node (?!.*(&|--check)$)|python3 client\.py")
+_FOREGROUND = re.compile(
+    r"(python -m )?peerupgrade node (?!.*(&|--check)$)|python3? (client|price)\.py"
+)
+# What a reader waits for before the next step, by a part of such a command.
+_AWAITED = {
+    "--cluster trial --installed 1.0": "peerupgrade status --cluster trial | grep 'acting *1.0'",
+    "price.py": "grep euros price.py.out",
+}
 # These only show something, so a reader repeats them until the cluster is ready.
 _QUESTIONS = re.compile(r"peerupgrade (status|why|members|upgrade status|downgrade plan)|curl")
 _SESSION = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)  # commands and their output
@@ -28,7 +35,7 @@ _SHORTER = {
     "sleep 1\\b": "sleep 0.2",
 }
 # A node that starts slowly says what it waits for. A page cannot show when that happens.
-_EMBEDDING = re.compile(r"python3? (price|shop|aiohttp_app)\.py")
+_EMBEDDING = re.compile(r"python3? (shop|aiohttp_app)\.py")
 _COMMAND_S = 600  # only a command that hangs takes so long
 _AGAIN_S = 0.3
 _ATTENTION = re.compile("5: (command )?peerupgrade")  # for example `why` while there are blockers
@@ -66,6 +73,7 @@ class Reader:
             "PATH": f"{path}:{Path(sys.executable).parent}:{os.environ['PATH']}",
             "XDG_RUNTIME_DIR": str(directory / "run"),
             "XDG_STATE_HOME": str(directory / "state"),
+            "PYTHONUNBUFFERED": "1",  # as in a terminal
             "COLUMNS": "100",
             "PEERUPGRADE_QUARANTINE_S": "0",
             "PEERUPGRADE_LOCK_TTL_S": "1.5",
@@ -117,6 +125,9 @@ class Reader:
             (self.directory / block.file).write_text(text)
         elif block.language == "sh" and _FOREGROUND.match(text):
             self._run_in_own_terminal(text.strip())
+            for part, condition in _AWAITED.items():
+                if part in text:
+                    self.run(f"until {condition}; do sleep {_AGAIN_S}; done")
         elif block.language == "sh":
             self.run(text)
         elif block.language == "console":

@@ -60,7 +60,7 @@ BEFORE = {
 }
 # What is true afterwards.
 AFTER = {
-    "README": "until peerupgrade status --cluster trial | grep 'acting *1.0'; do sleep 0.3; done",
+    "README": "until grep cents price.py.out; do sleep 0.3; done",
     "store": "until peerupgrade members --node staging-1 | grep staging.*1.0; do sleep 0.3; done"
     '\ntest -z "$(grep staging n?.log)"',
     "services": "grep -q 'release 1.0.*release 2.0' client.py.out && ! grep failed client.py.out",

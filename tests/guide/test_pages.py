@@ -67,14 +67,19 @@ def test_every_table_is_in_the_guide():
     assert [name for name in TABLES if f"<!-- table: {name} -->" not in text] == []
 
 
-def test_the_first_screen_of_the_readme_has_a_gate_and_then_commands_that_run():
+def test_the_first_screen_of_the_readme_has_commands_that_run():
     lines = PAGES["README"].read_text().splitlines()
-    assert len(lines) <= 200
-    example, commands, *_ = blocks("README")
-    assert "is_active" in example.text
+    assert len(lines) <= 147
+    commands, *_ = blocks("README")
     for command in commands.text.splitlines():
         assert lines.index(command) < 32
         assert os.access(ROOT / command.split()[0], os.X_OK)
+
+
+def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
+    rows = re.findall(r"(?m)^\|.* ms \|$", PAGES["README"].read_text())
+    assert rows
+    assert [row for row in rows if row not in page("benchmarks")] == []
 
 
 def test_the_architecture_names_files_that_exist():

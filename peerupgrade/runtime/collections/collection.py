@@ -347,7 +347,7 @@ class Collection:
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
         sizes: dict[str, int] = {}
-        for change in wire:
+        for change in wire:  # keys are sent, too, and a batch may write the same key many times
             payload = change.payload if isinstance(change, Put) else b""
             sizes[change.key] = sizes.get(change.key, 0) + len(change.key.encode()) + len(payload)
         total = sum(sizes.values())

@@ -252,13 +252,13 @@ def test_the_verdict_is_true(tmp_path, verdict, evidence, old, new, settings):
     assert evidence in json.dumps(result)
 
 
-def test_the_command_of_the_readme_finds_a_dropped_column(tmp_path):
+def test_the_first_command_of_the_guide_finds_a_dropped_column(tmp_path):
     def revision(name, parent, statement):
         head = f"from alembic import op\nrevision, down_revision = {name!r}, {parent!r}"
         return {f"db/versions/{name}.py": f"{head}\ndef upgrade(): op.execute({statement!r})"}
 
-    readme = (Path(__file__).parents[3] / "README.md").read_text()
-    words = shlex.split(re.search(r"(?m)^peerupgrade test-upgrade (.*)", readme)[1])
+    page = (Path(__file__).parents[3] / "peerupgrade/guide/testing.md").read_text()
+    words = shlex.split(re.search(r"(?m)^peerupgrade test-upgrade (.*)", page)[1])
     subprocess.run([sys.executable, "-m", "alembic", "init", "db"], cwd=tmp_path, check=True)
     ini = re.sub(r"driver://.*", "sqlite:///shop.db", (tmp_path / "alembic.ini").read_text())
     commit(tmp_path, {"alembic.ini": ini} | revision("a", None, SHOP["migrations/1.sql"]))
