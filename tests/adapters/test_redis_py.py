@@ -229,6 +229,15 @@ async def test_a_connection_outlives_the_cancellation_of_all_tasks(server, pause
         assert await connection.ask("INCR", "k") == len(asked) + 1
 
 
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="scripts/pythons runs it: no eager tasks")
+async def test_a_failed_write_fails_its_command_with_eager_tasks(server):
+    asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+    async with ours(server.url) as connection:
+        connection._redis._writer.transport.abort()
+        with pytest.raises(ConnectionError):
+            await asyncio.wait_for(connection.ask("PING"), 20)
+
+
 async def test_a_closed_connection_leaves_nothing_behind(server):
     before = asyncio.all_tasks()
     async with ours(server.url) as connection:

@@ -34,6 +34,13 @@ async def left_running(error):
     await node.wait_operating()
     raise error
 
+async def with_wrapped_tasks():  # as under Sentry
+    async def wrapped(work):
+        return await work
+    factory = lambda loop, work, **options: asyncio.Task(wrapped(work), loop=loop, **options)
+    asyncio.get_running_loop().set_task_factory(factory)
+    await left_running(SystemExit(0))
+
 def never_returns():  # unlike `time.sleep`, this call lets no Python handler run
     mutex, lock = ctypes.create_string_buffer(128), ctypes.CDLL(None).pthread_mutex_lock
     lock(mutex), stop_me(), lock(mutex)
@@ -83,6 +90,7 @@ async def witness(tmp_path):
         ("asyncio.run(in_block(SystemExit(3)))", 3, 1),
         ("asyncio.run(left_running(SystemExit(3)))", 3, 1),
         ("asyncio.run(left_running(SystemExit(0)))", 0, 0),
+        ("asyncio.run(with_wrapped_tasks())", 0, 0),
         ("start(); assert signal.getsignal(15) == signal.SIG_DFL; never_returns()", -15, 0),
         ("start(); terminate_child(); never_returns()", -15, 0),
         ("node.expect_startup(); start(); never_returns()", -15, 1),

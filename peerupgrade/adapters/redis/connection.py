@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
 from math import inf
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
@@ -121,12 +121,17 @@ class StoreConnection(Commands):
             OSError, ProtocolError: No connection could be made.
         """
         opened = self._expect_reply(round_trips, decodes=False)
-        self._reader = self._loop.create_task(self._connect())
+        self._reader = self._start(self._connect())
         try:
             await opened
         except BaseException:
             await self.aclose()
             raise
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        # The program's task factory may be eager. A write could then fail before its command is
+        # among the pending ones, and that command would wait forever.
+        return asyncio.Task(work, loop=self._loop)
 
     async def _connect(self) -> None:
         try:
@@ -221,7 +226,7 @@ class StoreConnection(Commands):
 
     def _resume(self) -> None:
         if self._unsent and (self._writer is None or self._writer.done()):
-            self._writer = self._loop.create_task(self._write())
+            self._writer = self._start(self._write())
         if self._reader is None:
             self._start_reading()
 
@@ -239,7 +244,7 @@ class StoreConnection(Commands):
     # --- replies ----------------------------------------------------------------------------------
 
     def _start_reading(self) -> None:
-        self._reader = self._loop.create_task(self._read())
+        self._reader = self._start(self._read())
         self._reader.add_done_callback(self._reading_ended)
 
     def _reading_ended(self, reader: asyncio.Task[None]) -> None:

@@ -81,7 +81,8 @@ class StopAtEnd:
         self._dismissal = _Dismissal(loop=self._loop)
         watching = self._watch_loop()
         watching.send(None)  # a task that is cancelled before its first step never enters its `try`
-        self._task = self._loop.create_task(watching, name=_TASK_NAME)
+        # A task factory, such as Sentry's, could not wrap a coroutine that has begun.
+        self._task = asyncio.Task(watching, loop=self._loop, name=_TASK_NAME)
 
     def _watch_later(self) -> None:
         """Watch again soon. The program may be about to wait for every task that exists."""
