@@ -70,7 +70,11 @@ def main(argv: Sequence[str] | None = None) -> int:
 
         hold_requests()  # before the slow imports
 
-    from cyclopts import CycloptsError
+    try:
+        from cyclopts import CycloptsError
+    except ModuleNotFoundError as error:
+        hint = "activate the environment of peerupgrade, or install it with its dependencies"
+        return _report_error(ConfigError(f"{sys.executable} lacks {error.name}", hint=hint))
 
     from peerupgrade.adapters.compat.names import option_warnings
     from peerupgrade.cli.commands import deprecation

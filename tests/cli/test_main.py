@@ -146,6 +146,13 @@ def test_the_version(run):
     assert run("--version") == (0, f"{peerupgrade.__version__}\n", "")
 
 
+def test_a_forgotten_environment_is_named(run, monkeypatch):
+    monkeypatch.setitem(sys.modules, "cyclopts", None)
+    code, _, error = run("status")
+    assert code == ExitCode.USAGE
+    assert "activate the environment" in error
+
+
 def test_help_is_there_at_once():
     heavy = "import sys; from peerupgrade.cli import main; main(['--help']);"
     heavy += "heavy = ('aiohttp', 'redis', 'cryptography', 'asyncio.events');"
