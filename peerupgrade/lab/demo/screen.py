@@ -13,6 +13,7 @@ from rich.text import Text
 
 from peerupgrade.lab.demo.agents import NEW, DemoCluster, DemoNode
 from peerupgrade.lab.demo.load import LoadGenerator
+from peerupgrade.lab.demo.service import member_names
 
 _HEADINGS = ("NODE", "INSTALLED", "OPERATING", "MASTER", "STATE", "SERVICE", "REQUESTS")
 _BLOCKERS_SHOWN = 3
@@ -38,20 +39,20 @@ class DemoScreen:
     def _nodes(self) -> RenderableType:
         table = Table(*_HEADINGS, box=SIMPLE_HEAD, show_edge=False)
         for node in self._cluster.nodes:
-            table.add_row(*_row(node))
+            table.add_row(*_row(node, self._cluster.master))
         client, blockers = self._client, self._cluster.blockers
         lines = [f"\nrequests: {client.served:,} served, {client.failed} failed"]
         lines += [f"waiting: {blocker}" for blocker in blockers[:_BLOCKERS_SHOWN]]
         return Group("", table, *map(Text, lines))
 
 
-def _row(node: DemoNode) -> list[Text]:
+def _row(node: DemoNode, master: str) -> list[Text]:
     member = node.member
     return [
         Text(node.name),
         _version(member.installed),
         _version(member.operating),
-        Text("master" if member.master else ""),
+        Text("master" if master in member_names(node.name) else ""),
         Text("killed" if node.is_killed else member.state or "-"),
         Text("serving" if node.is_available else "drained"),
         Text(f"{node.requests:,}"),
