@@ -31,7 +31,13 @@ from typing import Self
 from urllib.parse import quote
 
 from peerupgrade.adapters.embedded.address import Address, choose_address, quoted
-from peerupgrade.adapters.embedded.binary import HOW_TO_GET_A_SERVER, ServerBinary, find_server
+from peerupgrade.adapters.embedded.binary import (
+    HOW_TO_GET_A_SERVER,
+    SERVER_VARIABLE,
+    ServerBinary,
+    available_servers,
+    find_server,
+)
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
 from peerupgrade.adapters.processes import die_with_parent, start_process
 from peerupgrade.adapters.threads import in_thread
@@ -331,6 +337,12 @@ class EmbeddedServer:
                 f"restore {self._data_dir}/appendonly* from a backup; or remove it, and the nodes"
                 " bring back the state of the cluster, without shared data and holds"
             )
+            if others := set(await in_thread(available_servers)) - {self._binary}:
+                choices = " or ".join(sorted(f"{SERVER_VARIABLE}={one.path}" for one in others))
+                hint = (
+                    "the files may be intact, but written by another server program, so first try"
+                    f" again with {choices}; if that fails, too, {hint}"
+                )
         raise ProgramError(f"{self} {what}; the end of its log:\n{tail or '(empty)'}\n", hint=hint)
 
 
