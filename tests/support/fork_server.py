@@ -114,6 +114,7 @@ def serve(address):
     """Fork for each connection."""
     import encodings.idna  # noqa: F401
 
+    import redis.asyncio  # noqa: F401
     import uvloop  # noqa: F401
 
     import peerupgrade.agent.agent  # noqa: F401
