@@ -266,6 +266,7 @@ class StoreConnection(Commands):
                     self.lose(reply)
                     return
             self._receive(reply)
+            del reply  # it may be large, and the next one may be long in coming
 
     def _receive(self, reply: Any) -> None:
         """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command."""
