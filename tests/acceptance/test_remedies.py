@@ -245,7 +245,7 @@ def register_broken(node):
 async def test_parked(walk, verdict):
     await with_notes(walk, register_broken)
     await walk.blocked("parked", "notes/one")
-    await walk.blocked("parked", "notes/two", "data retry|skip|delete notes two")
+    await walk.blocked("parked", "notes/two", "data retry notes two")
     if verdict == "retry":  # it helps once the codec is fixed
         await walk.again("a", "2.0", register_2)
     for key in ("one", "two"):

@@ -180,7 +180,8 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
             record.at_ms,
             f"record {key!r} of {name} cannot be converted from format {record.format}:"
             f" {record.error}",
-            f"write the record again, or: peerupgrade data retry|skip|delete {name} {key}",
+            f"write the record again, or: peerupgrade data retry {name} {shlex.quote(key)};"
+            " to give it up, write skip or delete in place of retry",
         )
         for key, record in records[:_PARKED_SHOWN_MAX]
     ]
