@@ -116,6 +116,9 @@ class RedisPyConnection(AbstractConnection):
                 return TimeoutError(str(error))
             case exceptions.ConnectionError(__context__=OSError() as cause):
                 return cause
+            # Older releases wrap the errors of a login on a Unix socket once more.
+            case exceptions.ConnectionError(__cause__=Exception() as inner):
+                return RedisPyConnection.cause_of(inner)
             # uvloop raises RuntimeError for a write to a socket that has just been closed.
             case exceptions.ConnectionError() | RuntimeError():
                 return ConnectionResetError(str(error))
