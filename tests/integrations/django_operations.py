@@ -171,7 +171,7 @@ def test_a_replaced_primary_key_is_not_taken_for_a_rename():
     deploys.deploy(FIRST)
     key = m.AlterField("item", "fax", models.TextField(primary_key=True))
     with pytest.raises(CommandError, match="Keep the old primary key"):
-        deploys.deploy(then(FIRST, m.RemoveField("item", "id"), key))
+        deploys.migrate(then(FIRST, m.RemoveField("item", "id"), key), "--pre-deploy")
 
 
 @pytest.fixture
