@@ -199,6 +199,17 @@ def test_a_parked_record_is_a_blocker():
     assert blocked(shown) == {("parked", "notes/k")}
 
 
+@pytest.mark.parametrize("parked", [{}, {"k": Parked("1.0", "no", 5)}])
+def test_a_finished_collection_does_not_look_busy_while_another_one_blocks(parked):
+    alone = view({"1.0": 1}, parked=parked)
+    both = snapshot(
+        alone.record,
+        member("a", "2.0", collections=NOTES | {"tags": NOTES["notes"]}),
+        collections={**alone.collections, "tags": CollectionView(counts={"2.0": 5})},
+    )
+    assert blocked(both) == blocked(alone)
+
+
 def test_many_parked_records_are_summarized():
     parked = {f"k{n:02}": Parked("1.0", "no", 5) for n in range(30)}
     found = blocked(view({"1.0": 30}, parked=parked))

@@ -423,8 +423,11 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
     if not record.is_settled or record.data == record.acting:
         return []
     pending = [data.data_version_pending(record)]
-    if hook_blockers(snapshot, now_ms):  # these may take days, and the final scans take a moment
-        return conversion_blockers(snapshot, now_ms, snapshot.collections.keys()) or pending
+    # Only the master knows which final scans are over. They take a moment, and everything else may
+    # take days, so they are named only if nothing else is left.
+    others = conversion_blockers(snapshot, now_ms, snapshot.collections.keys())
+    if others or hook_blockers(snapshot, now_ms):
+        return others or pending
     return conversion_blockers(snapshot, now_ms) or pending
 
 
