@@ -169,7 +169,7 @@ async def doctor(url):
 
 
 @pytest.mark.trial
-@pytest.mark.parametrize(("round_trip_s", "ttl_s"), [(0.1, 3.0), (0.3, 3.0), (1.1, 10.0)])
+@pytest.mark.parametrize(("round_trip_s", "ttl_s"), [(0.1, 3.0), (0.3, 3.0), (1.15, 10.0)])
 async def test_a_distant_cluster_upgrades(url, names, round_trip_s, ttl_s):
     names.delay_s = 5.0
     with distant_url(url, round_trip_s) as far:
@@ -178,10 +178,14 @@ async def test_a_distant_cluster_upgrades(url, names, round_trip_s, ttl_s):
         notes.format("1.0")
         async with asyncio.timeout(300), node:
             await notes.put("k", 1)
+            # The first election connects and loads its scripts, which takes six round trips. If
+            # that is too long, the second one succeeds.
+            await until(lambda: node.status().epoch in (1, 2), 60)
+            epoch = node.status().epoch
             node.installed_changed("2.0")
             await until(lambda: str(node.status().record.data) == "2.0", 300)
             assert not await doctor(named(far))
-            assert node.status().epoch == 1
+            assert node.status().epoch == epoch
 
 
 @pytest.mark.trial
