@@ -1,8 +1,10 @@
 """The load balancer of the demo, which learns by polling which services are ready."""
 
 import pytest
+from aiohttp import ClientSession
 
 from peerupgrade.lab.demo.agents import DemoCluster, DemoError
+from peerupgrade.lab.demo.load import LoadGenerator
 
 
 def test_a_node_that_was_undrained_after_the_last_poll_gets_the_requests(tmp_path):
@@ -15,3 +17,13 @@ def test_a_node_that_was_undrained_after_the_last_poll_gets_the_requests(tmp_pat
     (back.home / "drained").touch()
     with pytest.raises(DemoError, match="no node accepts requests"):
         cluster.next_node()
+
+
+@pytest.mark.asyncio
+async def test_requests_that_bypass_the_balancer_count_for_their_node(tmp_path):
+    async with ClientSession() as session:
+        cluster = DemoCluster(tmp_path, "", session, 2)  # not started, so its requests fail
+        load = LoadGenerator(session, cluster)
+        load.notes["a"] = "text"
+        await load.verify()
+    assert ([node.requests for node in cluster.nodes], load.failed) == ([1, 1], 2)

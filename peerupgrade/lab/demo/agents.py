@@ -51,7 +51,7 @@ class DemoNode:
         member: The agent's entry in the cluster's list of members, as it was last read.
         is_ready: Whether the service said that it accepts requests when the demo last polled it.
         is_killed: Whether the agent was killed on purpose.
-        requests: The number of requests that the node has received.
+        requests: The number of requests that were sent to the node.
     """
 
     agent: Process
@@ -206,9 +206,7 @@ class DemoCluster:
         available = available or [node for node in self.nodes if node.is_in_rotation]
         if not available:
             raise DemoError("no node accepts requests")
-        node = available[next(self._turns) % len(available)]
-        node.requests += 1
-        return node
+        return available[next(self._turns) % len(available)]
 
     async def until(self, reached: Callable[[], bool], what: str, within_s: float = 60.0) -> None:
         """Poll until `reached()` is true; `what` describes that condition in the error.

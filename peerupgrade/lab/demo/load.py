@@ -82,6 +82,7 @@ class LoadGenerator:
         self, node: DemoNode, method: str, note: str, body: dict[str, str] | None = None
     ) -> dict[str, Any] | None:
         url = f"{node.url}/notes/{note}"
+        node.requests += 1
         try:
             async with self._session.request(method, url, json=body) as response:
                 answer: dict[str, Any] = await response.json()
