@@ -125,11 +125,11 @@ RESULT = {
 @pytest.mark.parametrize(
     ("measured", "expected"),
     [
-        ({}, "most of the time is work of the nodes"),
-        ({"store_busy_share": 0.95}, "the store is at the limit of its CPU"),
-        ({"limit_ms": [250.0]}, "most of the time is work of the nodes"),
-        ({"round_trip_ms": 50.0}, "most of the time is the way to the store"),
-        ({"stages_ms": {**RESULT["stages_ms"], "disk": 200.0}}, "the disk is slow"),
+        ({}, "The nodes' own work takes most of the time"),
+        ({"store_busy_share": 0.95}, "The store is at the limit of its CPU"),
+        ({"limit_ms": [250.0]}, "The nodes' own work takes most of the time"),
+        ({"round_trip_ms": 50.0}, "Round trips to the store take most of the time"),
+        ({"stages_ms": {**RESULT["stages_ms"], "disk": 200.0}}, "The disk is slow"),
     ],
 )
 def test_the_findings_are_sentences_with_advice(measured, expected):

@@ -42,7 +42,7 @@ def test_it_deletes_only_the_named_cluster_and_can_be_repeated(run, clusters):
     assert run("start-over", "--cluster", "blue", "--yes")[0] == ExitCode.OK
     assert [one.name for one in clusters.iterdir()] == ["default"]
     code, _, err = run("start-over", "--cluster", "blue", "--yes")
-    assert (code, "--cluster can name default" in err) == (ExitCode.OK, True)
+    assert (code, "with --cluster, choose from: default" in err) == (ExitCode.OK, True)
 
 
 def test_it_needs_a_confirmation(run, clusters):

@@ -129,7 +129,7 @@ class Configuration:
     def _missing_name(self) -> list[ConfigError]:
         if "name" in self.node or self.value("ephemeral") or self.value("observer"):
             return []
-        hint = "give --name, PEERUPGRADE_NAME, or name above the tables of a TOML file"
+        hint = "give --name or PEERUPGRADE_NAME, or set `name` at the top of a TOML file"
         if not self.node and os.access(FILE_OF_THE_UNIT, os.F_OK):
             hint += f"; for the settings of the unit, add --config {FILE_OF_THE_UNIT}"
         return [ConfigError("the node has no name", hint=hint)]

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 _POLL_S = 0.5
 _SERVE_HINT = "A program with `async with node` is found only after `await node.serve()`."
-_SESSION_HINT = "If it runs in a login session, set XDG_RUNTIME_DIR as it is there"
+_SESSION_HINT = "If it runs in a login session, use the XDG_RUNTIME_DIR of that session"
 
 _NODE = Group("Node to ask")
 _OUTPUT = Group("Output")

@@ -66,7 +66,7 @@ def start_over(
     directory = cluster_directory(cluster)
     if not directory.is_dir():
         others = [entry.name for entry in directory.parent.glob("*") if entry.is_dir()]
-        choice = f"; --cluster can name {join_names(others)}" if others else ""
+        choice = f"; with --cluster, choose from: {join_names(others)}" if others else ""
         print_message(f"there is no local cluster {cluster!r}, so nothing was deleted{choice}")
         return ExitCode.OK
     if not yes:

@@ -33,8 +33,8 @@ def findings(result: LoadTestResult) -> Iterator[str]:
         confirmed_ms = statistics.median(result.confirmed_ms)
         yield f"All had confirmed their switch to the store after {_duration(confirmed_ms)}."
     yield (
-        f"The least that any program needs for the switch, on the same store and machine, is"
-        f" {_duration(limit_ms)}."
+        f"A minimal program without any checks needs {_duration(limit_ms)} for the same switch, on"
+        " the same store and machine."
     )
     yield _conditions(result)
     if result.nodes_max:
@@ -42,7 +42,7 @@ def findings(result: LoadTestResult) -> Iterator[str]:
             f"The store has connections and memory for about {_rounded(result.nodes_max)} nodes;"
             f" each needs up to {result.connections_per_node} connections."
         )
-    yield f"To make it faster: {_advice(result)}."
+    yield _advice(result)
 
 
 def _conditions(result: LoadTestResult) -> str:
@@ -58,14 +58,14 @@ def _conditions(result: LoadTestResult) -> str:
 def _advice(result: LoadTestResult) -> str:
     took_ms = statistics.median(result.raise_ms)
     if result.store_busy_share > _BUSY:
-        return "the store is at the limit of its CPU; use a faster one, or one for peerupgrade only"
+        return "The store is at the limit of its CPU. Use a faster one, or do not share it."
     if result.stages_ms["disk"] > took_ms / 3:
-        return "the disk is slow; put the state directories of the nodes on a faster one"
+        return "The disk is slow. Put the state directories of the nodes on a faster one."
     if result.round_trip_ms * _ROUND_TRIPS > took_ms / 2:
-        return "most of the time is the way to the store; move the store closer to the nodes"
+        return "Round trips to the store take most of the time. Move it closer to the nodes."
     return (
-        "most of the time is work of the nodes, which share the CPUs of this machine here; with a"
-        " machine for each, they are faster"
+        "The nodes' own work takes most of the time. Here they share the CPUs of one machine, so"
+        " they are faster on machines of their own."
     )
 
 

@@ -64,11 +64,9 @@ class WaitNotice:
         record = membership.newest_record
         if record is None or record.acting is None:
             return  # the node itself waits, and says so
-        why = "`peerupgrade why`"
-        if not membership.config.address:
-            why = f"After `await node.serve()`, {why}"
         _log.warning(
             "%s: The program waits until %s. The cluster acts at %s, and its data is at %s. It"
-            " moves on once every member has the new release. %s shows what holds it back.",
-            *(membership.config.id, goal, record.acting, record.data, why),
+            " moves on once every member has the new release. `peerupgrade why` shows what holds it"
+            " back.",
+            *(membership.config.id, goal, record.acting, record.data),
         )
