@@ -13,6 +13,7 @@ from peerupgrade.adapters.embedded.binary import find_server
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis import host_names
 from peerupgrade.adapters.redis.client import StoreClient
+from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.core.messages.locks import AcquireLock
@@ -117,6 +118,23 @@ async def test_a_lock_is_granted_although_connecting_uses_up_a_call(url, round_t
 
         async with aclosing(lock):
             await eventually(is_granted, interval_s=0)
+
+
+@pytest.mark.parametrize("ephemeral", [False, True])
+async def test_a_master_that_stops_has_released_its_lock(url, tmp_path, monkeypatch, ephemeral):
+    """The release can outlast the rest of a stop, for example behind an extension of the lock."""
+    call = RedisLockServer.call
+
+    async def slow(server, request):
+        await asyncio.sleep(0.1)
+        return await call(server, request)
+
+    monkeypatch.setattr(RedisLockServer, "call", slow)
+    own = {} if ephemeral else {"ephemeral": False, "name": "a", "state_dir": str(tmp_path / "a")}
+    async with container(url, lock_ttl_s=60.0, **own) as master:
+        await until(lambda: master.status().epoch)
+    async with aclosing(await link_to(url, "default").connect()) as line:
+        assert not await line.ask("EXISTS", Keys("default").lock)
 
 
 async def test_a_container_needs_two_requests_to_its_first_gate(url, monkeypatch):

@@ -138,6 +138,7 @@ class Driver:
         self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_s = -inf
         self._timers: dict[Timer, asyncio.TimerHandle] = {}
+        self._lock_calls: set[asyncio.Task[None]] = set()
         self._members_subscription: Kept | None = None
         self._member_messages: list[MemberMessage] = []  # received in this loop iteration
         self._last_save: asyncio.Future[None] | None = None
@@ -158,6 +159,11 @@ class Driver:
     async def wait_stopped(self) -> None:
         """Wait until the node has stopped."""
         await self.stopped.wait()
+
+    async def finish_lock_calls(self) -> None:
+        """Wait until the lock servers have answered the requests so far, or have failed to."""
+        if self._lock_calls:
+            await asyncio.wait(self._lock_calls)
 
     async def close(self) -> None:
         """Cancel the node's timers and tasks, and wait until the tasks have ended."""
@@ -243,7 +249,9 @@ class Driver:
 
     def _begin_lock_call(self, call: CallLock) -> None:
         lost = LockReplied(call.server, call.round, _UNANSWERED)
-        self.tasks.spawn(self._call_lock(call), partial(self.feed, lost))
+        task = self.tasks.spawn(self._call_lock(call), partial(self.feed, lost))
+        self._lock_calls.add(task)
+        task.add_done_callback(self._lock_calls.discard)
 
     async def _call_store(self, call: CallStore) -> None:
         asked_s, kind = self._ports.clock.now_s(), type(call.request).__name__

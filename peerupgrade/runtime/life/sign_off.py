@@ -21,6 +21,7 @@ _log = logging.getLogger("peerupgrade")
 # A worker's successor starts only after it has ended, so a worker waits just this long for a
 # store that is silent, and for one that has already failed.
 _HURRIED_S, _LAST_TRY_S = 2.0, 0.25
+_RELEASE_S = 1.0  # for the release of the master's lock, which otherwise expires by itself
 
 
 async def sign_off(
@@ -59,7 +60,10 @@ async def sign_off(
         if membership.store_failed_s is not None:
             _log.info("%s: The store is down, so this node stops without leaving.", settings.name)
             return
-    if not await finishes_within(driver.wait_stopped(), max(1.0, deadline_s - now_s())):
+    if await finishes_within(driver.wait_stopped(), max(1.0, deadline_s - now_s())):
+        # Closing would cancel the release, and leave the cluster without a master for a while.
+        await finishes_within(driver.finish_lock_calls(), min(_RELEASE_S, deadline_s - now_s()))
+    else:
         _log.warning(
             "%s: The store did not confirm the stop, so the node is still a member and holds"
             " back upgrades. Start it again, or run: peerupgrade exclude %s --confirm-stopped",
