@@ -25,7 +25,7 @@ jobs:
         run: |
           apt-get update -q
           apt-get install -q -y --no-install-recommends \
-            bzip2 ca-certificates curl git procps python3 python3-venv
+            bzip2 ca-certificates curl gcc git libc6-dev procps python3 python3-dev python3-venv
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
