@@ -61,7 +61,8 @@ def pytest_collection():
 def pytest_runtest_setup(item):
     """Trials install packages; other tests stay on this machine, except to fetch a program."""
     for server in item.iter_markers("server"):
-        program(*server.args)
+        for name in server.args:
+            program(name)
     allow_downloads(allowed=item.get_closest_marker("trial") is not None)
 
 

@@ -29,8 +29,8 @@ OLD, NEW = ["titles"], ["titles", "cents"]
 
 
 class Platform:
-    def __init__(self, host, store):
-        self.host, self.store = host, store
+    def __init__(self, host, store, release):
+        self.host, self.store, self.release = host, store, release
 
     async def run(self, changes, server="uvicorn", *, is_broken=False, **settings):
         given = {"store": self.store.url, "cluster": "default", "lease_s": 3, "quarantine_s": 1}
@@ -49,9 +49,8 @@ class Platform:
         return new
 
     async def command(self, *words):
-        process = await peerupgrade(*words, "--store", self.store.url)
-        output, _ = await process.communicate()
-        return process.returncode, output.decode()
+        done = await asyncio.to_thread(self.release.run, *words, "--store", self.store.url)
+        return done.returncode, done.stdout + done.stderr
 
     async def shows(self, word, text):
         async def found():
@@ -71,9 +70,9 @@ def peerupgrade(*words, **variables):
 
 
 @pytest_asyncio.fixture
-async def platform(store, tmp_path):
+async def platform(store, tmp_path, this_release):
     async with aclosing(Host(tmp_path)) as host:
-        yield Platform(host, store)
+        yield Platform(host, store, this_release)
 
 
 async def behaves_as(container, change):
@@ -121,7 +120,8 @@ async def test_a_deploy_without_a_change_can_always_be_rolled_back(platform):
     first = await platform.start(OLD, bake_s=0, build="a")
     second = await platform.start(OLD, bake_s=0, build="b")
     await first.stop()
-    assert (await platform.command("why"))[0] == ExitCode.OK
+    code, output = await platform.command("why")
+    assert code == ExitCode.OK, output
     await second.stop()
     await behaves_as(await platform.start(OLD, build="a"), "titles")
 

@@ -65,7 +65,7 @@ def get(url):
         return answer.read().decode()
 
 
-@pytest.mark.trial(ci=True)
+@pytest.mark.trial
 async def test_a_rollout_upgrades_three_servers_without_a_failed_request(agents, example):
     for name in NODES:
         agents.run(name, "--config", f"{name}.toml", cwd=example)

@@ -62,7 +62,7 @@ def run_in_example(tmp_path, module, **variables):
         pytest.param("cases", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "postgresql", marks=pytest.mark.trial),
-        ("histories", "postgresql"),
+        pytest.param("histories", "postgresql", marks=pytest.mark.trial),
     ],
 )
 def test_the_cases(module, database, tmp_path, request):

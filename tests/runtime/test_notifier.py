@@ -11,6 +11,7 @@ from peerupgrade.core.messages.requests import ReadSnapshot, ReleaseHold, SetHol
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.errors import UnavailableError
+from peerupgrade.runtime.operators import notifier
 from peerupgrade.runtime.operators.receivers import ReceiverError
 
 
@@ -85,7 +86,9 @@ async def test_the_next_master_continues_where_the_last_one_was(cluster, receive
     assert [found.event for _, found in rest] == ["master"]
 
 
-async def test_a_receiver_that_fails_is_asked_again(cluster, receiver):
+@pytest.mark.parametrize("speed", [24, pytest.param(1, marks=pytest.mark.trial)])
+async def test_a_receiver_that_fails_is_asked_again(cluster, receiver, monkeypatch, speed):
+    monkeypatch.setattr(notifier, "_GIVEN_UP_MS", notifier._GIVEN_UP_MS // speed)
     await start(cluster, receiver, "a", events=["held"])
     receiver.fails = 5
     await cluster.nodes["a"].operations.submit(SetHold("ann", "closing"))
@@ -93,7 +96,7 @@ async def test_a_receiver_that_fails_is_asked_again(cluster, receiver):
     assert receiver.events() == ["held"]
     receiver.fails = 10**6
     await cluster.nodes["a"].operations.submit(SetHold("ann", "broken"))
-    await cluster.advance(hours=25)  # then it is given up
+    await cluster.advance(hours=24 / speed + 1)  # then it is given up
     receiver.fails = 0
     await cluster.nodes["a"].operations.submit(SetHold("ann", "again"))
     await cluster.advance(minutes=10)

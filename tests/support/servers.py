@@ -21,6 +21,12 @@ def _fetched(name):
     return pytest.param(binary, marks=(pytest.mark.trial, pytest.mark.server(name)))
 
 
-# Those of the system and of the wheel always, the other lines in the trials.
-SERVERS = [*available_servers(), *map(_fetched, FETCHED)]
+# The wheel's server comes first on PATH, so all other tests use it. Here, the system's server is
+# always tested if there is one, and the rest in the trials.
+*_OTHERS, _ALWAYS = available_servers()
+SERVERS = [
+    _ALWAYS,
+    *(pytest.param(one, marks=(pytest.mark.trial, pytest.mark.server)) for one in _OTHERS),
+    *map(_fetched, FETCHED),
+]
 on_every_server = pytest.mark.parametrize("binary", SERVERS, ids=server_id)

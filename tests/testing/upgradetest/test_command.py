@@ -75,7 +75,7 @@ def nightly_but(*always):
     ]
 
 
-@pytest.mark.parametrize("name", nightly_but("OpenGate"))
+@pytest.mark.parametrize("name", nightly_but("ChangedJson"))
 def test_a_mistake_is_found_at_its_stage(tmp_path, name):
     status, result = result_of(repository(tmp_path, name, "broken"))
     stage, evidence = MISTAKES[name]
