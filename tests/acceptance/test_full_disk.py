@@ -42,7 +42,7 @@ async def test_a_program_that_crashes_is_started_again(agents, disk, tmp_path, e
     own = {"state_dir": str(disk / "a"), "run": f"sh -c 'echo $$ >>{started}; exec sleep 600'"}
     await agents.form("b")
     agents.start("a", **own)
-    await until(lambda: "healthy now" in log.read_text())
+    await until(lambda: "The program is running" in log.read_text())
     # Deleting the description of the program must not free the only block that the agent needs.
     (disk / "kept").hardlink_to(disk / "a/program")
     fill()
