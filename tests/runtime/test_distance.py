@@ -16,7 +16,7 @@ from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.store import RedisStore
-from peerupgrade.core.messages.locks import AcquireLock
+from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.visitor import Visitor
 from tests.adapters import topologies
@@ -135,6 +135,20 @@ async def test_a_master_that_stops_has_released_its_lock(url, tmp_path, monkeypa
         await until(lambda: master.status().epoch)
     async with aclosing(await link_to(url, "default").connect()) as line:
         assert not await line.ask("EXISTS", Keys("default").lock)
+
+
+async def test_a_silent_lock_server_does_not_hold_up_a_stop(url, monkeypatch):
+    requests = []
+
+    async def silent(server, request):
+        requests.append(type(request))
+        await asyncio.Event().wait()
+
+    master = container(url, lock_ttl_s=3600.0, stop_timeout_s=3600.0)
+    async with asyncio.timeout(30), master:
+        await until(lambda: master.status().epoch)
+        monkeypatch.setattr(RedisLockServer, "call", silent)
+    assert ReleaseLock in requests
 
 
 async def test_a_container_needs_two_requests_to_its_first_gate(url, monkeypatch):
