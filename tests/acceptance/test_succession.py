@@ -50,7 +50,9 @@ async def upgrade(agents, version):
     return await agents.ask("a", "upgrade", "start", version, "--wait")
 
 
-@pytest.mark.parametrize("place", ["127.0.0.1", "[::1]", "path"])
+@pytest.mark.parametrize(
+    "place", ["127.0.0.1", pytest.param("[::1]", marks=pytest.mark.trial), "path"]
+)
 async def test_upgrade_and_restart(agents, place):
     path = str(agents.directory / "socket")
     async with serving(agents, path if place == "path" else f"{place}:{free_port()}") as load:

@@ -186,7 +186,7 @@ async def test_a_busy_program_still_answers_who_had_connected_before(tmp_path):
     await service.program.stop()
 
 
-@pytest.fixture(params=["127.0.0.1", "0.0.0.0", "path"])
+@pytest.fixture(params=["127.0.0.1", pytest.param("0.0.0.0", marks=pytest.mark.trial), "path"])
 def address(request, tmp_path):
     host = request.param
     return str(tmp_path / "app.sock") if host == "path" else f"{host}:{free_port()}"

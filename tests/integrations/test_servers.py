@@ -100,6 +100,13 @@ SERVERS = [
     Server("RQ", "--config", "rq worker --config jobs --url {broker}", by_rq),
     Server("process pool", "fork", "python jobs.py", by_input),
 ]
+# CI runs every server and every worker class of gunicorn, but not these further modes.
+NIGHTLY_MODES = {"sync --preload", "gthread", "gevent", "--lazy-apps"}
+
+
+def case_of(server):
+    marks = pytest.mark.trial if server.mode in NIGHTLY_MODES else ()
+    return pytest.param(server, id=f"{server.name} {server.mode}".strip(), marks=marks)
 
 
 @dataclass
@@ -184,7 +191,7 @@ async def left_behind(store):
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("server", SERVERS, ids=lambda one: f"{one.name} {one.mode}".strip())
+@pytest.mark.parametrize("server", [case_of(server) for server in SERVERS])
 async def test_start_raise_outage_and_stop(server, store, tmp_path):
     port = urlsplit(store).port
     async with (

@@ -49,6 +49,7 @@ def test_masters_fail_while_they_declare_a_bake_time_void(seed, when):
     assert outcome.sprung[f"{when} commit bake void"]
 
 
+@pytest.mark.trial
 def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     """An invariant that any four operating nodes break needs no fault."""
     broken = lambda operating: "S7: broken" if len(operating) == 4 else None  # noqa: E731
@@ -198,7 +199,9 @@ def test_a_machine_saves_states_in_order(seed):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="children are found in /proc")
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize(
+    "number", [pytest.param(signal.SIGTERM, marks=pytest.mark.trial), signal.SIGINT]
+)
 def test_an_interrupted_campaign_leaves_no_process(number):
     command = [sys.executable, "-m", "peerupgrade", "sim", "--seeds", "100000", "--processes", "2"]
     campaign = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
