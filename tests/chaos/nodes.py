@@ -158,8 +158,13 @@ class Place:
         """Do what it has said that an operator should do, before it ended by itself."""
 
     def lose_disk(self):
-        """What comes next remembers nothing; only while nothing runs."""
+        """What comes next remembers nothing; only while nothing runs.
+
+        A spoiled installation is lost, too. An agent rightly refuses to start without a version,
+        unless its own state says that it was installing one.
+        """
         self.disk += 1
+        self.install(self.installed)
 
     def arm(self, slot, name, action):
         """What runs here, and what will, stops at this point."""
@@ -176,7 +181,8 @@ class Place:
 
     def take_name(self, name):
         """What comes next is another node; only while nothing runs."""
-        self.name, self.disk = name, self.disk + 1
+        self.name = name
+        self.lose_disk()
 
     async def _keep(self):
         """Start again what ended and should not have: a crash point, a refusal."""
@@ -285,8 +291,9 @@ class AgentPlace(Place):
         self.kill_program()
 
     def lose_machine(self):
+        arguments = {str(self.files), str(self.software)}  # of its program and its installation
         for process in psutil.process_iter(["cmdline"]):
-            if str(self.files) in (process.info["cmdline"] or []):
+            if arguments.intersection(process.info["cmdline"] or []):
                 with suppress(psutil.NoSuchProcess):
                     process.kill()
 
