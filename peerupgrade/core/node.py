@@ -405,7 +405,7 @@ class NodeCore:
             case Requester.MASTER:
                 return self._master_replied(now, event)
             case Requester.MASTERSHIP:
-                if event.call != self.mastership.round:
+                if event.call != self.mastership.claim_round:
                     return []
                 effects = self.mastership.claim_replied(now, event.reply)
                 if isinstance(event.reply, Unverified):
@@ -424,8 +424,6 @@ class NodeCore:
         match fired.timer:
             case Timer.CONTEND:
                 return self.mastership.contend(now)
-            case Timer.ROUND:
-                return self.mastership.round_timed_out(now)
             case Timer.EXTEND:
                 return self.mastership.extend(now)
             case Timer.STEP_DOWN | Timer.LEASE | Timer.TURN:

@@ -1,5 +1,7 @@
 """Redlock without servers."""
 
+import heapq
+from itertools import count
 from random import Random
 
 import pytest
@@ -7,6 +9,7 @@ import pytest
 from peerupgrade.core.mastership.election import Mastership, lock_timeout_s, quorum, validity_s
 from peerupgrade.core.messages.broadcasts import MasterHeartbeat
 from peerupgrade.core.messages.effects import CallLock, CallStore, SetTimer, Timer
+from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, ReleaseLock
 from peerupgrade.core.messages.replies import Claimed, Refused, View
 from peerupgrade.core.messages.timers import Timers
@@ -149,11 +152,53 @@ def test_extensions_count_from_when_they_were_sent():
     assert mastership.deadline_s == pytest.approx(1.0 + validity_s(3.0, 0.0))
 
 
+def holds_over_time(servers, reply_s, claim_s, timer_late_s):
+    """Yield whether a node is master after each event of a minute in which all is granted late."""
+    mastership, agenda, numbers = made(servers), [], count()
+    now, effects, granted_s = 0.0, mastership.contend(0.0), 0.0
+    while now < 60:
+        for effect in effects:
+            at_s = now + (claim_s if isinstance(effect, CallStore) else reply_s)
+            at_s = effect.at_s + timer_late_s if isinstance(effect, SetTimer) else at_s
+            heapq.heappush(agenda, (at_s, next(numbers), now, effect))
+        now, _, sent_s, effect = heapq.heappop(agenda)
+        effects = mastership.resign(now, 0.0) if mastership.must_step_down(now) else []
+        match effect:
+            case CallLock(server, _, round_):
+                granted_s = max(granted_s, sent_s)
+                effects += mastership.lock_replied(now, server, round_, YES)
+            case CallStore(call=call) if call == mastership.claim_round:
+                effects += mastership.claim_replied(now, Claimed(7, View(None, "")))
+            case SetTimer(timer, _, token) if mastership.timers.is_current(
+                TimerFired(timer, token)
+            ):
+                act = {Timer.EXTEND: mastership.extend, Timer.CONTEND: mastership.contend}
+                effects += act[timer](now) if timer in act else []
+        assert not mastership.holding or now < granted_s + 3.0  # the lease is strict
+        assert mastership.quorum_lost_since_s is None  # and no server is blamed
+        yield mastership.holding
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+@pytest.mark.parametrize("timer_late_s", [0.0, 0.6])
+@pytest.mark.parametrize("claim_s", [0.01, 1.2, 6.0])
+@pytest.mark.parametrize("reply_s", [0.01, 0.9, 1.2, 1.4])
+def test_a_busy_node_becomes_and_stays_master(servers, reply_s, claim_s, timer_late_s):
+    holds = list(holds_over_time(servers, reply_s, claim_s, timer_late_s))
+    assert all(holds[holds.index(True) :])
+
+
+@pytest.mark.parametrize("reply_s", [1.45, 1.6, 4.0])
+def test_a_node_that_is_too_busy_does_not_keep_the_lock(reply_s):
+    holds = list(holds_over_time(1, reply_s, 0.01, 0.0))
+    assert not all(holds[len(holds) // 2 :])
+
+
 def test_replies_of_an_earlier_round_are_ignored():
     mastership = made(1)
     mastership.contend(0.0)
     old = mastership.round
-    mastership.round_timed_out(0.3)
+    mastership.lock_replied(0.3, 0, old, UNRESPONSIVE)
     mastership.contend(1.0)
     assert mastership.lock_replied(1.1, 0, old, YES) == []
 
@@ -189,7 +234,7 @@ def test_a_master_that_nobody_took_over_from_stays_for_a_lease(epoch, stays):
 def test_a_heartbeat_ends_the_report_of_a_lost_quorum():
     mastership = made()
     mastership.contend(0.0)
-    mastership.round_timed_out(1.0)
+    mastership.lock_replied(1.0, 0, mastership.round, UNRESPONSIVE)
     assert mastership.quorum_lost_since_s == 1.0
     mastership.receive_heartbeat(1.5, MasterHeartbeat(7, 7, 1, 1, 3000))
     assert mastership.quorum_lost_since_s is None

@@ -51,7 +51,7 @@ def execute_lock(
             members_revision = store.members_revision if store else 0
             members = len(store.members) if store else 0
             heartbeat = MasterHeartbeat(epoch, *known, members_revision, ttl_ms, identity, members)
-            return LockReply(True, 0, lock.epoch), [heartbeat]
+            return LockReply(True, 0, lock.epoch), [heartbeat] if epoch else []  # not master yet
         case ReleaseLock(token):
             if not held or lock.token != token:
                 return LockReply(False, 0, lock.epoch), []

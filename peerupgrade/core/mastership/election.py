@@ -6,9 +6,14 @@ itself. Its vote is required, because a master can do nothing without the store.
     WAITING    until another node's lease may have ended
     ACQUIRING  a new token was sent to all servers; a quorum that includes the store decides
     CLAIMING   the store checks the token and assigns the next epoch; mastership begins with it
-    HOLDING    the lock is extended every ttl/3, never created again, and released in time
+    HOLDING    this node is master, until it releases the lock in time
 
     validity = ttl - elapsed - (1 % of ttl + 2 ms), counted from before the first request
+
+Once the lock is acquired, it is extended every ttl/3, and never created again. That includes the
+time of the claim, which may need a new connection. The validity is the only limit here: every
+request gets a reply, if only that the server is silent, and the next one waits for it. A timer
+could not tell a silent server from a process that is too busy to read the reply.
 
 This is the Redlock algorithm of the Redis documentation, with two additions: the vote of the store
 is required, and each mastership gets an epoch. Redlock alone is not safe, because a master can be
@@ -133,6 +138,7 @@ class Mastership:
     _yields_until_s: float = 0.0
     _made_way_epoch: int = 0  # the last mastership that `make_way` has ended
     _stays_until_s: float = 0.0
+    claim_round: int = 0  # the request that acquired the lock; the claim carries its number
     _round: int = 0
     _started_s: float = 0.0
     _votes: dict[int, LockReply] = field(default_factory=dict)
@@ -141,6 +147,10 @@ class Mastership:
     def holding(self) -> bool:
         """True while this node is master."""
         return self.phase is ElectionPhase.HOLDING
+
+    @property
+    def _has_lock(self) -> bool:
+        return self.phase in (ElectionPhase.CLAIMING, ElectionPhase.HOLDING)
 
     @property
     def round(self) -> int:
@@ -198,10 +208,8 @@ class Mastership:
             return []
         self.phase = ElectionPhase.ACQUIRING
         self.token = f"{self.rng.getrandbits(128):032x}"
-        effects = self._call_all(AcquireLock(self.token, self._ttl_ms))
         self._started_s = now
-        effects.append(self.timers.set(Timer.ROUND, now + lock_timeout_s(self.ttl_s) * 1.2))
-        return effects
+        return self._call_all(AcquireLock(self.token, self._ttl_ms))
 
     def lock_replied(self, now: float, server: int, round_: int, reply: LockReply) -> list[Effect]:
         """Count one lock server's reply to a request to take or extend the master's lock.
@@ -218,16 +226,8 @@ class Mastership:
                 return self._lock_acquired(now)
             if self._cannot_win():
                 return self._round_lost(now)
-        elif self.phase is ElectionPhase.HOLDING:
+        elif self._has_lock and round_ != self.claim_round:
             return self._extension_replied(now)
-        return []
-
-    def round_timed_out(self, now: float) -> list[Effect]:
-        """Give up an attempt to become master, because the servers did not answer in time."""
-        if self.phase is ElectionPhase.ACQUIRING:
-            return self._round_lost(now)
-        if self.phase is ElectionPhase.CLAIMING:  # the store has not answered
-            return self.resign(now, self.ttl_s / 3)
         return []
 
     def claim_replied(self, now: float, reply: Reply) -> list[Effect]:
@@ -244,22 +244,28 @@ class Mastership:
         self.epoch = self.epoch_known = reply.epoch
         if self._made_way_epoch and self.epoch == self._made_way_epoch + 1:
             self._stays_until_s = now + self.ttl_s
-        return [*self.extend(now), self._step_down_timer()]
+        # The first heartbeat goes out at once, unless the claim was so slow that extensions began.
+        effects = self.extend(now) if self._round == self.claim_round else []
+        return [*effects, self._step_down_timer()]
 
     # --- remaining master -------------------------------------------------------------------------
 
     def extend(self, now: float) -> list[Effect]:
-        """Extend the lock by which this node is master, and schedule the next extension.
+        """Extend the lock by which this node is master, or is about to be.
 
         The request goes to all lock servers. The store then broadcasts a heartbeat, which tells the
         other nodes that the master is alive.
         """
-        if not self.holding:
+        if not self._has_lock:
             return []
         self._started_s = now
-        effects = self._call_all(ExtendLock(self.token, self._ttl_ms, self.epoch))
-        effects.append(self.timers.set(Timer.EXTEND, now + self.ttl_s / 3))
-        return effects
+        self.timers.cancel(Timer.EXTEND)
+        return self._call_all(ExtendLock(self.token, self._ttl_ms, self.epoch))
+
+    def _extend_when_due(self, now: float) -> list[Effect]:
+        """Plan the next extension. An overdue one needs no timer, which a busy loop would delay."""
+        due_s = self._started_s + self.ttl_s / 3
+        return self.extend(now) if now >= due_s else [self.timers.set(Timer.EXTEND, due_s)]
 
     def _extension_replied(self, now: float) -> list[Effect]:
         store = self._votes.get(0)
@@ -268,7 +274,7 @@ class Mastership:
         if self._has_quorum():
             self.quorum_lost_since_s = None
             self.deadline_s = self._started_s + validity_s(self.ttl_s, 0.0)
-            return [self._step_down_timer()]
+            return [*self._extend_when_due(now), self._step_down_timer()]
         if self._cannot_win():
             if self.quorum_lost_since_s is None:
                 self.quorum_lost_since_s = now
@@ -341,13 +347,9 @@ class Mastership:
         self.deadline_s = self._started_s + validity_s(self.ttl_s, 0.0)
         if validity_s(self.ttl_s, now - self._started_s) < self.ttl_s / 2:
             return self._round_lost(now)
-        self.phase = ElectionPhase.CLAIMING
+        self.phase, self.claim_round = ElectionPhase.CLAIMING, self._round
         claim = Claim(self.node_id, self.token, self.epoch_known)
-        return [
-            CallStore(Requester.MASTERSHIP, claim, self._round),
-            # The claim may need a new connection. The last third is for the first extension.
-            self.timers.set(Timer.ROUND, self._started_s + self.ttl_s * 2 / 3),
-        ]
+        return [CallStore(Requester.MASTERSHIP, claim, self._round), *self._extend_when_due(now)]
 
     def _round_lost(self, now: float) -> list[Effect]:
         """Give up this attempt to become master; retry when the winner's lock may have expired."""

@@ -71,7 +71,6 @@ class Timer(StrEnum):
     """
 
     CONTEND = "contend"
-    ROUND = "round"
     EXTEND = "extend"
     STEP_DOWN = "step_down"
     RETRY_STORE = "retry_store"

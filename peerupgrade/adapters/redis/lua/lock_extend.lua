@@ -1,5 +1,5 @@
 -- lock_extend: extends the lock and stores the epoch (R30). On the store, where it follows _server, it
--- also broadcasts the master's heartbeat.
+-- also broadcasts the master's heartbeat. A node whose epoch is 0 is not master yet, and has none.
 --
 -- Refuses if the lock has expired or belongs to another node; it is never created again.
 -- KEYS: record, members, lock, epoch. ARGV: token, milliseconds, epoch, channel of the record or ''.
@@ -13,7 +13,7 @@ if tonumber(ARGV[3]) > tonumber(epoch) then
   epoch = ARGV[3]
   redis.call('SET', KEYS[4], epoch)
 end
-if ARGV[4] ~= '' then
+if ARGV[4] ~= '' and ARGV[3] ~= '0' then
   local known = redis.call('HMGET', KEYS[1], 'epoch', 'revision', '_members_revision')
   broadcast(ARGV[4], cjson.encode({
     kind = 'master_heartbeat',

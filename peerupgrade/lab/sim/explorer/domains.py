@@ -189,6 +189,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Mastership.node_id, Mastership.servers, Mastership.ttl_s, Mastership.rng,
         Mastership.timers, Mastership.deadline_s, Mastership.quorum_lost_since_s,
         Mastership.master_seen_s, Mastership._yields_until_s, Mastership._round,
+        Mastership.claim_round,
         Mastership._started_s, Mastership._votes, Mastership.members, Mastership._stays_until_s,
         Master.timers, Master.quarantine_s, Master.witness, Master._read_at_s,
         Master.attendance, Master._read_due_s, NodeConfig.check_in_s, Admit.check_in_ms,

@@ -58,7 +58,7 @@ _UNCHANGED = frozenset((int, bool, str, type(None)))
 _SHARED = frozenset((ClusterRecord, Member, View, PersistedState, Snapshot, Tombstone))
 _CACHED_MAX = 100_000
 # Timers that fire by the clock alone, and that every node has which needs one.
-_IMPLIED = (Timer.EXTEND, Timer.STEP_DOWN, Timer.ROUND, Timer.RETRY_STORE, Timer.CONTEND)
+_IMPLIED = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE, Timer.CONTEND)
 _FAR = 50  # revisions jump after a verification; nothing counts on from so far ahead
 
 
@@ -183,7 +183,7 @@ def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
     assert node is not None
     match requester:
         case Requester.MASTERSHIP:
-            return node.mastership._round == call
+            return node.mastership.claim_round == call
         case Requester.MEMBERSHIP:
             return node.membership.calls._number == call
         case _:

@@ -51,7 +51,7 @@ from peerupgrade.lab.sim.explorer.observer import Observer, judge, writes_lost
 _WAIT_S = 6.0  # longer than the quarantine, and than the lock
 _EXTEND_S = 1.0
 _PROBATION_MS = 3000  # shorter than any wait
-_BY_THE_CLOCK = (Timer.EXTEND, Timer.STEP_DOWN, Timer.ROUND, Timer.RETRY_STORE)
+_BY_THE_CLOCK = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE)
 _POLLS = (Timer.RETRY_STORE, Timer.DECIDE)
 _WRITES_NOTHING = ("saved", "crash", "pause", "stall")
 STRIKES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "lag", "lose")
