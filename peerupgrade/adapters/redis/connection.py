@@ -1,12 +1,14 @@
 """Shares one connection of redis-py among many commands and subscriptions.
 
-Theory of operation: replies arrive in the order of the commands, so one task reads them all, and
-gives each to the oldest waiting command. Another task writes, because redis-py closes a connection
-whose writer is cancelled, and one impatient caller must not fail the others. After any failure the
-connection is given up, and commands without a reply may or may not have been executed.
+Theory of operation: redis-py opens the socket and logs in. From then on, commands are written to
+the socket at once, and replies are handled as they are read. No task stands in between, because
+each would cost a turn of the event loop, and a busy program has only a few turns per second.
 
-A deadline can also pass because this process did not run: its container was frozen or throttled, or
-its event loop was blocked. That says nothing about the server, which therefore gets that time back.
+Replies arrive in the order of the commands, so each belongs to the oldest waiting one. After any
+failure the connection is given up, and commands without a reply may or may not have been executed.
+
+Deadlines are counted in the steps of `time_limits.py`, so that a stall of this process is not held
+against the server.
 
 A large command or reply needs several round trips, because TCP sends little at first. So a large
 command gets more time, and no deadline passes while replies are arriving.
@@ -17,13 +19,13 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
-from math import inf
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.scripts import Script
+from peerupgrade.adapters.time_limits import STEPS
 
 if TYPE_CHECKING:
     from peerupgrade.adapters.redis.redis_py import RedisPyConnection
@@ -32,7 +34,6 @@ Arg: TypeAlias = str | bytes | int
 Receive: TypeAlias = Callable[[str], None]
 MakeConnection: TypeAlias = Callable[[Callable[[], None]], "RedisPyConnection"]
 
-_LAST_LOOK_S = 0.01  # long enough for the event loop to read a reply that has already arrived
 _WINDOW_BYTES = 32_768  # with each further round trip, TCP sends twice as much
 
 
@@ -84,7 +85,7 @@ class _Undecoded(Commands):
         return self._connection.begin(*command, decodes=False)
 
 
-class StoreConnection(Commands):
+class StoreConnection(Commands, asyncio.Protocol):
     """One connection to a Redis or Valkey server. `RedisLink.connect` opens it.
 
     Args:
@@ -94,24 +95,25 @@ class StoreConnection(Commands):
     Attributes:
         lost: A future that is done once the connection is lost. Its result is the reason.
         received_at_s: When the last data arrived, by the clock of the event loop.
+        has_reached_server: Whether the socket was opened, even if the login then failed.
     """
 
     def __init__(self, make: MakeConnection, timeout_s: float) -> None:
         self.timeout_s = timeout_s
-        self._redis = make(self._note_progress)
+        self._redis = make(self._login_advanced)
         self._loop = asyncio.get_running_loop()
-        # For each command: its deadline, its reply unless that is ignored, whether to decode it.
-        self._pending: deque[tuple[float, asyncio.Future[Any] | None, bool]] = deque()
-        self._unsent: list[bytes] = []
-        self._reader: asyncio.Task[None] | None = None
-        self._writer: asyncio.Task[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None  # for the first deadline
-        self._progress_at_s = -inf  # when a reply, or a part of one, last arrived
-        self._extended_at_s = -inf  # deadlines up to this time have been extended once
-        self._has_heard_message = False  # in the data that arrived last
+        # For each command: the step at which it is overdue, its reply unless that is ignored, and
+        # whether to decode the reply.
+        self._pending: deque[tuple[int, asyncio.Future[Any] | None, bool]] = deque()
+        self._connecting: asyncio.Task[None] | None = None
+        self._transport: asyncio.WriteTransport
+        self._timer: asyncio.TimerHandle | None = None  # counts steps while commands wait
+        self._step = 0
+        self._progress_step = 0  # in which a reply, or a part of one, last arrived
         self._receivers: dict[str, list[Receive]] = {}  # by channel
         self.lost: asyncio.Future[Exception] = self._loop.create_future()
         self.received_at_s = self._loop.time()
+        self.has_reached_server = False
 
     async def open(self, round_trips: int = 1) -> None:
         """Open the socket, which may take that many round trips, and log in.
@@ -121,31 +123,25 @@ class StoreConnection(Commands):
             OSError, ProtocolError: No connection could be made.
         """
         opened = self._expect_reply(round_trips, decodes=False)
-        self._reader = self._start(self._connect())
+        self._connecting = self._loop.create_task(self._connect())
         try:
             await opened
         except BaseException:
             await self.aclose()
             raise
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        # The program's task factory may be eager. A write could then fail before its command is
-        # among the pending ones, and that command would wait forever.
-        return asyncio.Task(work, loop=self._loop)
-
     async def _connect(self) -> None:
         try:
             await self._redis.connect()  # type: ignore[no-untyped-call]
+            self._transport = self._redis.hand_over(self)
         except Exception as error:  # noqa: BLE001 - `open` raises it
             self.lose(self._redis.cause_of(error))
         else:
-            self._receive(None)
-            self._start_reading()
+            self._receive_reply(None)
+            self.data_received(b"")  # the library may have read more than its own replies
 
-    @property
-    def has_reached_server(self) -> bool:
-        """True if the socket was opened, even if the login then failed."""
-        return self._progress_at_s > -inf
+    def _login_advanced(self) -> None:
+        self.has_reached_server, self._progress_step = True, self._step
 
     def lose(self, reason: Exception) -> None:
         """Abort the connection, and fail all pending commands with `reason`."""
@@ -153,7 +149,7 @@ class StoreConnection(Commands):
             return
         self.lost.set_result(reason)
         self._redis.abort()
-        for work in (self._reader, self._writer, self._timer):
+        for work in (self._connecting, self._timer):
             if work is not None:
                 work.cancel()
         for _, future, _ in self._pending:
@@ -165,8 +161,8 @@ class StoreConnection(Commands):
         """Close the connection; commands without a reply fail."""
         self.lose(ConnectionAbortedError("the connection was closed"))
         await asyncio.sleep(0)  # the event loop closes the socket in its next iteration
-        if tasks := [task for task in (self._reader, self._writer) if task is not None]:
-            await asyncio.wait(tasks)
+        if self._connecting is not None and not self._connecting.done():
+            await asyncio.wait([self._connecting])
 
     # --- commands ---------------------------------------------------------------------------------
 
@@ -193,7 +189,7 @@ class StoreConnection(Commands):
             OSError, ProtocolError: The connection is lost.
         """
         self._send(command)
-        self._pending.append((self._loop.time() + self.timeout_s, None, False))
+        self._pending.append((self._step + STEPS, None, False))
 
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
         """Subscribe to pub/sub channels, and call `receive` with each of their messages.
@@ -216,73 +212,56 @@ class StoreConnection(Commands):
                     self.post(b"UNSUBSCRIBE", channel)
 
     def _send(self, command: Sequence[Arg]) -> int:
-        """Queue a command, and return its size. Those of one loop iteration share a write."""
+        """Write a command to the socket, and return its size."""
         if self.lost.done():
             raise self.lost.result()
         packed = b"".join(self._redis.pack_command(*command))
-        self._unsent.append(packed)
-        self._resume()
+        if not self._transport.is_closing():  # otherwise `connection_lost` fails it in a moment
+            self._transport.write(packed)
         return len(packed)
-
-    def _resume(self) -> None:
-        if self._unsent and (self._writer is None or self._writer.done()):
-            self._writer = self._start(self._write())
-        if self._reader is None:
-            self._start_reading()
-
-    async def _write(self) -> None:
-        try:
-            while self._unsent:
-                packed, self._unsent = self._unsent, []
-                await self._redis.send_packed_command(packed, check_health=False)
-        except Exception as error:  # noqa: BLE001 - the pending commands raise it
-            self.lose(self._redis.cause_of(error))
-        except asyncio.CancelledError:  # the library has disconnected, and would connect again
-            self.lose(ConnectionAbortedError("a write was cancelled"))
-            raise
 
     # --- replies ----------------------------------------------------------------------------------
 
-    def _start_reading(self) -> None:
-        self._reader = self._start(self._read())
-        self._reader.add_done_callback(self._reading_ended)
-
-    def _reading_ended(self, reader: asyncio.Task[None]) -> None:
-        """Survive a program that cancels all tasks: reading resumes when a command needs it."""
-        self._reader = None
-        if not reader.cancelled() and isinstance(error := reader.exception(), Exception):
-            self.lose(error)  # of a subscriber
-        elif any(future is not None and not future.done() for _, future, _ in self._pending):
-            self._resume()
-
-    async def _read(self) -> None:
-        read = self._redis.read_response
-        while not self.lost.done():
-            try:
-                reply = await read(disconnect_on_error=False, push_request=True)
-            except Exception as error:  # noqa: BLE001 - the pending commands raise it
-                reply = self._redis.cause_of(error)
-                if not isinstance(reply, ReplyError):
-                    self.lose(reply)
+    def data_received(self, data: bytes) -> None:
+        """Handle each reply and push that these bytes from the server complete."""
+        self.received_at_s, is_incomplete = self._loop.time(), True
+        try:
+            for received, is_push in self._redis.parse(data):
+                is_incomplete = False
+                if self.lost.done():
                     return
-            self._receive(reply)
-            del reply  # it may be large, and the next one may be long in coming
+                self._receive(received, is_push=is_push)
+        except Exception as error:  # noqa: BLE001 - of the parser or a subscriber
+            self.lose(error)
+        if is_incomplete:
+            self._progress_step = self._step
 
-    def _receive(self, reply: Any) -> None:
-        """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command."""
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Fail all pending commands, because the event loop reports the end of the connection."""
+        self.lose(exc if isinstance(exc, OSError) else ConnectionResetError("the server hung up"))
+
+    def _receive(self, received: Any, *, is_push: bool) -> None:
+        """Pass a pub/sub message to its subscribers, or a reply to the oldest pending command.
+
+        A push is data that the server sends unasked. Only those that confirm a subscription or its
+        end are replies. Others, such as notices of maintenance, are dropped.
+        """
+        kind = received[0] if isinstance(received, list) and received else None
         # Kvrocks sends messages as ordinary arrays. No reply to a node begins with that word.
-        if isinstance(reply, list) and reply and reply[0] == b"message":
-            self._has_heard_message = True
-            text = reply[2].decode(errors="replace")
-            for receive in tuple(self._receivers[reply[1].decode()]):
+        if kind == b"message":
+            text = received[2].decode(errors="replace")
+            for receive in tuple(self._receivers.get(received[1].decode(), ())):
                 receive(text)
-            return
+        elif not is_push or kind in (b"subscribe", b"unsubscribe"):
+            self._receive_reply(received)
+
+    def _receive_reply(self, reply: Any) -> None:
         if not self._pending:
             is_error = isinstance(reply, ReplyError)
             self.lose(reply if is_error else ProtocolError("a reply to nothing"))
             return
         _, future, decodes = self._pending.popleft()
-        self._progress_at_s = self._loop.time()
+        self._progress_step = self._step
         if future is None or future.done():
             return  # nobody waits for it
         if isinstance(reply, ReplyError):
@@ -294,41 +273,22 @@ class StoreConnection(Commands):
 
     def _expect_reply(self, round_trips: int, *, decodes: bool) -> asyncio.Future[Any]:
         reply = self._loop.create_future()
-        self._pending.append((self._loop.time() + self.timeout_s * round_trips, reply, decodes))
+        self._pending.append((self._step + STEPS * round_trips, reply, decodes))
         if self._timer is None:
-            self._check_in(self.timeout_s)
+            self._timer = self._loop.call_later(self.timeout_s / STEPS, self._take_step)
         return reply
 
-    def _note_progress(self) -> None:
-        """Note that all data so far has been read. Messages are no sign that a reply will come."""
-        self.received_at_s = self._loop.time()
-        if not self._has_heard_message:
-            self._progress_at_s = self.received_at_s
-        self._has_heard_message = False
-
-    def _check_in(self, delay_s: float) -> None:
-        due_s = self._loop.time() + delay_s
-        self._timer = self._loop.call_later(delay_s, self._check_deadline, due_s)
-
-    def _check_deadline(self, due_s: float) -> None:
-        """Abort the connection if the oldest pending command has had no reply in time.
-
-        One timer calls this method for all commands, and `due_s` is when that timer was due. A
-        deadline that has passed is extended once, by as long as the timer was late, because this
-        process may have been too busy to read the reply.
-        """
+    def _take_step(self) -> None:
+        """Abort the connection if the oldest pending command has had no reply in time."""
         self._timer = None
         if not self._pending:
             return
-        deadline_s = max(self._pending[0][0], self._progress_at_s + self.timeout_s)
-        now_s = self._loop.time()
-        if deadline_s > now_s:
-            self._check_in(min(deadline_s - now_s, self.timeout_s))
-        elif deadline_s > self._extended_at_s:
-            self._extended_at_s = now_s
-            self._check_in(min(max(now_s - due_s, _LAST_LOOK_S), self.timeout_s))
-        else:
+        # The step in which a command was sent does not count, because it may have been nearly over.
+        if self._step >= max(self._pending[0][0], self._progress_step + STEPS):
             self.lose(TimeoutError("no reply in time"))
+        else:
+            self._step += 1
+            self._timer = self._loop.call_later(self.timeout_s / STEPS, self._take_step)
 
 
 def _decoded(reply: Any) -> Any:

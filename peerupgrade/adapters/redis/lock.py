@@ -4,13 +4,16 @@ This is the part of the Redlock algorithm that concerns a single server. The nod
 on a majority of the servers becomes master. `core/mastership/election.py` counts the votes, and
 says where our algorithm differs.
 
-Theory of operation: a call never takes longer than `lock_timeout_s`, whatever the server does. A
+Theory of operation: a call listens for at most `lock_timeout_s`, whatever the server does. It takes
+longer if this process stalls, and the election then decides whether the answer is still of use. A
 separate task opens the connection and continues after a call has timed out, so that the next call
 can use it. A call that runs out of time keeps the connection, because it may have spent that time
-waiting for it. The connection is dropped after any error, such as a reply that is overdue, because
-only a new one shows whether the server has restarted. A restarted server may have forgotten a lock,
-so it only votes after every such lock would have expired (R30). Redlock calls this a delayed
-restart; here the client enforces it, from the server's uptime.
+waiting for it.
+
+The connection is dropped after any error, such as a reply that is overdue, because only a new one
+shows whether the server has restarted. A restarted server may have forgotten a lock, so it only
+votes after every such lock would have expired (R30). Redlock calls this a delayed restart; here the
+client enforces it, from the server's uptime.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.preflight import ServerFacts, preflight, silent_losses
 from peerupgrade.adapters.redis.scripts import Script
+from peerupgrade.adapters.time_limits import listening_for
 from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.locks import (
     AcquireLock,
@@ -47,6 +51,8 @@ _SCRIPTS: Mapping[type[LockRequest], Script] = {
 }
 _EXTEND_ON_STORE = Script("_server", "_broadcast", "lock_extend")
 _UPTIME_ERROR_S = 1.0  # servers report their uptime in whole seconds
+_LATE_RATIO = 0.45  # of the lock's lifetime, into which two requests must fit with a margin
+_LATE_ANSWERS_MAX = 3  # a single one is normal after a freeze
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +80,7 @@ class RedisLockServer:
             and the release of the lock.
 
     Attributes:
-        failure: Why the last request was not answered; None if it was.
+        failure: Why the last request was not answered in time; None if it was.
     """
 
     def __init__(self, link: RedisLink, cluster: str, *, ttl_s: float, is_store: bool) -> None:
@@ -84,7 +90,8 @@ class RedisLockServer:
         self._ttl_s = ttl_s
         self._timeout_s = lock_timeout_s(ttl_s)
         self._voter: asyncio.Task[_Voter] | None = None
-        self._calling = asyncio.Lock()
+        self._in_order = asyncio.Lock()  # a release must not overtake the request for the lock
+        self._late_answers = 0  # in a row
         self._closing: set[asyncio.Task[None]] = set()
         self.failure: Failed | None = None
         self._logged = set[str]()  # the kinds of failure since the last answer
@@ -94,9 +101,9 @@ class RedisLockServer:
 
         The reply's `answered` is False if the server did not answer in time.
         """
-        is_first = self._voter is None
+        is_first, began_s = self._voter is None, self._now_s()
         try:
-            async with asyncio.timeout(self._timeout_s), self._calling:
+            async with listening_for(self._timeout_s):
                 reply = await self._call(request)
         except PeerUpgradeError as error:
             self._set_failure(Failed.from_error(error))
@@ -108,6 +115,7 @@ class RedisLockServer:
             if self._logged:
                 _log.info("The lock server %s answers again.", self._link.url)
             self.failure, self._logged = None, set()
+            self._note_duration(self._now_s() - began_s)
             return reply
         return LockReply(False, answered=False)
 
@@ -116,19 +124,39 @@ class RedisLockServer:
         self._drop()
         await asyncio.gather(*self._closing)
 
+    @staticmethod
+    def _now_s() -> float:
+        return asyncio.get_running_loop().time()
+
     async def _call(self, request: LockRequest) -> LockReply:
-        if self._is_lost():  # for example, because the server closes idle connections
-            self._drop()
-        if self._voter is None:
-            self._voter = asyncio.create_task(self._connect())
-            self._voter.add_done_callback(self._forget_failed)
-        # Shielded, so that connecting continues after this call has timed out.
-        voter = await asyncio.shield(self._voter)
+        async with self._in_order:
+            if self._is_lost():  # for example, because the server closes idle connections
+                self._drop()
+            if self._voter is None:
+                self._voter = asyncio.create_task(self._connect())
+                self._voter.add_done_callback(self._forget_failed)
+            connected = self._voter
+            # Shielded, so that connecting continues after this call has timed out.
+            voter = await asyncio.shield(connected)
         try:
             return await self._ask(voter, request)
         except PeerUpgradeError:
-            self._drop()
+            if self._voter is connected:
+                self._drop()
             raise
+
+    def _note_duration(self, took_s: float) -> None:
+        """Name this process as the cause of a late answer, since a slow server would time out."""
+        self._late_answers = self._late_answers + 1 if took_s > self._ttl_s * _LATE_RATIO else 0
+        if self._late_answers:
+            self.failure = Failed(
+                f"the event loop of this process is so busy that a request for the master's lock"
+                f" takes {took_s:.1f} s, which is too long for a lock of {self._ttl_s:g} s",
+                "move long computations to a thread, start the node with start_in_thread, or give"
+                " all nodes a longer lock_ttl_s",
+            )
+        if self._late_answers == _LATE_ANSWERS_MAX:
+            _log.warning("This node cannot be master, because %s", self.failure)
 
     def _is_lost(self) -> bool:
         voter = self._voter
@@ -149,7 +177,7 @@ class RedisLockServer:
             _log.warning("%s: %s; %s", self._link.url, problem.text, problem.hint)
         wait_s = _wait_before_voting_s(facts, self._ttl_s)
         connection.timeout_s = self._timeout_s
-        return _Voter(connection, asyncio.get_running_loop().time() + wait_s)
+        return _Voter(connection, self._now_s() + wait_s)
 
     def _forget_failed(self, voter: asyncio.Task[_Voter]) -> None:
         failed = voter.cancelled() or voter.exception() is not None
@@ -157,7 +185,7 @@ class RedisLockServer:
             self._voter = None
 
     async def _ask(self, voter: _Voter, request: LockRequest) -> LockReply:
-        wait_s = voter.votes_at_s - asyncio.get_running_loop().time()
+        wait_s = voter.votes_at_s - self._now_s()
         if isinstance(request, AcquireLock) and wait_s > 0:
             return LockReply(False, remaining_ms=round(wait_s * 1000) + 1)
         keys = [self._keys.record, self._keys.members, self._keys.lock, self._keys.epoch]

@@ -1,12 +1,14 @@
 """Makes the connections of redis-py, and says what peerupgrade does differently from its defaults.
 
-redis-py opens the sockets, logs in, and writes and reads the protocol. Its clients and pools are
+redis-py opens the sockets, logs in, and encodes and parses the protocol. Its clients and pools are
 not used, because the store needs another policy than a cache does:
 
 - **A command is sent at most once.** A script that runs twice could undo a later change, and WAIT
   vouches only for the writes of its own connection. So nothing retries or reconnects unasked.
 - **Connections are few**, because small plans of providers allow few. A pool needs one for each
   waiting command, and another for pub/sub. `connection.py` shares a single one among them.
+- **A command waits for no task.** To share a connection, the library would need one task that
+  writes and one that reads. So `connection.py` takes over the socket after the login.
 - **A frozen process does not blame the server.** The library's time limits also expire while this
   process stands still, and while a large reply is arriving. `connection.py` has its own.
 - **Sentinels must agree.** The library believes the first one that answers, which may have been
@@ -15,21 +17,24 @@ not used, because the store needs another policy than a cache does:
   space, and trusts all public authorities in addition to `ssl_ca_certs`. So `url.py` reads the
   options, and `dial.py` chooses the certificates.
 
-Two things need protected names of the library: aborting a socket, and checking a certificate
-against a name that was resolved earlier. `tests/adapters/test_redis_py.py` shows each difference.
+Two things need protected names of the library: taking over a socket with its parser, and checking a
+certificate against a name that was resolved earlier. `tests/adapters/test_redis_py.py` shows each
+difference.
 
 Importing redis-py takes a noticeable time, so only `dial.py` imports this module, on demand.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
-from typing import Any, ClassVar
+from typing import Any, ClassVar, cast
 
+from hiredis import PushNotification
 from redis import exceptions
 from redis.asyncio import Connection, SSLConnection, UnixDomainSocketConnection
 from redis.asyncio.connection import AbstractConnection, DefaultParser
@@ -73,14 +78,20 @@ class _Parser(DefaultParser):  # type: ignore[misc, valid-type]
         reading: Awaitable[bool] = super().read_from_socket()
         return reading
 
-    async def handle_push_response(self, response: Any) -> Any:
-        return response  # the library would write every heartbeat to the program's debug log
+    def on_connect(self, connection: AbstractConnection) -> None:
+        super().on_connect(connection)
+        self._incomplete = self._reader.gets()  # what the library has chosen to stand for "not yet"
+
+    def parse(self, data: bytes) -> Iterator[Any]:
+        self._reader.feed(data)
+        while (parsed := self._reader.gets()) is not self._incomplete:
+            yield parsed
 
 
 class RedisPyConnection(AbstractConnection):
     """A connection of redis-py without retries and time limits, which can be aborted.
 
-    `on_wait` is called whenever a reply needs more bytes. The other options are the library's.
+    `on_wait` is called whenever the login waits for the server. Other options are the library's.
     """
 
     def __init__(self, on_wait: Callable[[], None], **options: Any) -> None:
@@ -90,6 +101,29 @@ class RedisPyConnection(AbstractConnection):
         super().__init__(**options)
         # Telling the server the library's name would cost every start a round trip.
         self.lib_name = self.lib_version = self.driver_info = None
+
+    def hand_over(self, protocol: asyncio.Protocol) -> asyncio.WriteTransport:
+        """Give everything that arrives from now on to `protocol`, and return the socket."""
+        assert self._reader is not None
+        assert self._writer is not None
+        if self._reader.at_eof() or self._writer.is_closing():
+            raise exceptions.ConnectionError("the server hung up after the login")
+        self._writer.transport.set_protocol(protocol)
+        return self._writer.transport
+
+    def parse(self, data: bytes) -> Iterator[tuple[Any, bool]]:
+        """Yield each reply or push that these bytes complete, and whether it is a push.
+
+        Raises:
+            ProtocolError: The bytes are not valid.
+        """
+        try:
+            for parsed in cast("_Parser", self._parser).parse(data):
+                is_error = isinstance(parsed, Exception)
+                is_push = isinstance(parsed, PushNotification)
+                yield self.cause_of(parsed) if is_error else parsed, is_push
+        except exceptions.InvalidResponse as error:
+            raise ProtocolError(str(error)) from None
 
     def abort(self) -> None:
         """Close the socket at once.

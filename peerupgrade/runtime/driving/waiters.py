@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+
+from peerupgrade.adapters.time_limits import listening_for
 
 
 class Waiters:
@@ -39,6 +41,15 @@ async def finishes_within(work: Awaitable[None], timeout_s: float | None) -> boo
     """Await `work` and return True, or cancel it and return False after `timeout_s`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):  # `wait_for` can ignore that it was cancelled
+            await work
+        return True
+    return False
+
+
+async def is_answered_within(work: Awaitable[None], timeout_s: float | None) -> bool:
+    """Like `finishes_within`, for work that waits for a server: our own stalls do not count."""
+    with suppress(TimeoutError):
+        async with nullcontext() if timeout_s is None else listening_for(timeout_s):
             await work
         return True
     return False

@@ -29,7 +29,7 @@ from peerupgrade.core.refusals import (
 )
 from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.driving.driver import Driver, Ports
-from peerupgrade.runtime.driving.waiters import Waiters, finishes_within
+from peerupgrade.runtime.driving.waiters import Waiters, finishes_within, is_answered_within
 from peerupgrade.runtime.life.failed_start import (
     downgrade_command,
     forming_warning,
@@ -143,7 +143,7 @@ class NodeConditions:
             is_down = membership.store_failed_s is not None and is_available()
             return is_down or is_refused or self._is_start_decided(patient=patient)
 
-        while not await finishes_within(self._until(is_decided), timeout_s):
+        while not await is_answered_within(self._until(is_decided), timeout_s):
             if is_available() and (membership.view is None or not membership.view.verified):
                 return
             if is_available() and (error := self._election_error()):
@@ -162,7 +162,7 @@ class NodeConditions:
     async def _wait_confirmed(self, timeout_s: float | None, *, patient: bool) -> None:
         membership = self._core.membership
         limit_s = None if membership.is_patient else timeout_s
-        while not await finishes_within(self._until(self._has_answer), limit_s):
+        while not await is_answered_within(self._until(self._has_answer), limit_s):
             error = UnavailableError(membership.store_failure)  # it has a hint of its own
             if not membership.store_failure:
                 hint = "start it, or give another URL with --store"
@@ -172,7 +172,7 @@ class NodeConditions:
             # A server such as gunicorn ends with all its workers if one of them fails to start.
             _log.warning("%s still waits for its store: %s", membership.config.id, error)
         is_decided = partial(self._is_start_decided, patient=patient)
-        while not await finishes_within(self._until(is_decided), timeout_s):
+        while not await is_answered_within(self._until(is_decided), timeout_s):
             # A node that has served before outlasts this, as it outlasts a store that is down.
             if membership.persisted_state.record is None and (failed := self._election_error()):
                 raise failed

@@ -49,8 +49,9 @@ def no_election(name: str, failures: Sequence[Failed]) -> UnavailableError:
     causes = "; ".join(dict.fromkeys(failure.reason for failure in failures))
     return UnavailableError(
         f"node {name!r} cannot join, because no master can be elected:"
-        f" {causes or 'the store does not confirm one in time'}",
-        hint="check the store and the lock_servers; if they are far away, increase lock_ttl_s",
+        f" {causes or 'no election has ended in time'}",
+        hint="if the servers are far away or this process is busy, increase lock_ttl_s; otherwise"
+        " check the store and the lock_servers",
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import secrets
 import time
@@ -32,6 +33,7 @@ from peerupgrade.runtime.operators.store_offers import check_offers
 
 _SKEW_S_MAX = 5.0
 _SAMPLES = 3
+_TURNS = 3  # of the event loop for one command; in a busy program, they are no sign of distance
 _PARTITIONS_ASKED = 64  # an evenly spaced sample, so that it includes every primary
 _PROBE_MS = 10_000  # the key expires even if this process dies
 
@@ -96,8 +98,10 @@ async def _check_distance(link: RedisLink, keys: Keys, lock_ttl_s: float) -> lis
             async with aclosing(await link.connect(timeout_s=REPLY_MAX_S)) as connection:
                 for _ in range(_SAMPLES):
                     began_s = time.monotonic()
+                    await asyncio.sleep(0)
+                    sent_s = time.monotonic()
                     left_s = await connection.ask("PTTL", keys.lock) / 1000
-                    took_s.append(time.monotonic() - began_s)
+                    took_s.append(time.monotonic() - sent_s - _TURNS * (sent_s - began_s))
     except PeerUpgradeError:
         return []  # the check of the server has reported it
     needed_s = least_ttl_s(min(took_s))

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.ports import Traffic
 from peerupgrade.adapters.redis.link import RedisLink
+from peerupgrade.adapters.time_limits import listening_for
 from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
 from peerupgrade.base.telemetry.measurements import Measurements
@@ -333,7 +334,7 @@ class Operations:
         store = self.ports.store
         reply_s = self.links[0].timeout_s if self.links else 1.0
         try:
-            async with asyncio.timeout(_REPORT_ROUND_TRIPS * reply_s):
+            async with listening_for(_REPORT_ROUND_TRIPS * reply_s):
                 reply = await store.call(ReadSnapshot())
                 if isinstance(reply, replies.SnapshotRead):
                     return reply.snapshot, await store.refusal()
