@@ -130,6 +130,13 @@ async def test_crashes_are_noted_until_the_process_turns_out_to_be_alive(stage):
     assert stage.state.crashes == ()
 
 
+async def test_the_failure_of_an_observer_is_no_crash(stage):
+    await formed(stage)
+    await stage.call(admit("b", "b", observes=True, **CONTAINER))
+    await told(stage, leave(stage, "b", has_failed=True), Done)
+    assert stage.state.crashes == ()
+
+
 async def test_only_the_first_master_notes_what_is_overdue(stage):
     await formed(stage, V1, admit(**CONTAINER))
     await stage.call(commit(stage, bake=Bake(V2, 1, 2)))

@@ -10,6 +10,7 @@ from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.node import internals_of
 from peerupgrade.testing import rolling
 
 OLD, NEW = ["titles"], ["titles", "cents"]
@@ -233,6 +234,29 @@ async def test_an_observer_cannot_raise_the_version(cluster, restarts):
     await start(cluster, "new", NEW, bake_s=0)
     await command.wait_settled("cents", 10)
     assert await answers(command), "it follows a raise like every member"
+
+
+@pytest.mark.parametrize("end", ["exit 1", "exception", "kill", "startup", "failed requests"])
+async def test_what_becomes_of_an_observer_does_not_restart_the_bake_time(cluster, end):
+    await deployed(cluster)
+    await cluster.advance(seconds=5)
+    bake = cluster.store.state.record.bake
+    for name in ("job1", "job2", "job3"):
+        job = await start(cluster, name, NEW, observer=True, bake_s=60, lease_s=3, guard_max_s=1)
+        if end == "startup":
+            job.expect_startup()
+        for _ in range(20 * (end == "failed requests")):
+            internals_of(job).answers.begin()
+            internals_of(job).answers.count(500)
+        await cluster.advance(seconds=5)
+        if end == "kill":
+            await cluster.crash(name)
+        else:
+            error = {"exit 1": SystemExit(1), "exception": OSError()}.get(end)
+            await job.__aexit__(None, error, None)
+        await cluster.advance(seconds=10)
+    assert bake is not None
+    assert (cluster.store.state.record.bake, cluster.store.state.crashes) == (bake, ())
 
 
 # --- changes --------------------------------------------------------------------------------------

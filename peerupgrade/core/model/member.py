@@ -215,7 +215,7 @@ def crash_of(member: Member, now_ms: int) -> Crash | None:
     # mutant: R58 frozen
     if not member.bake_ms or member.has_woken or member.membership is not MembershipState.SERVING:
         return None
-    if member.process.may_vanish:  # mutant: R58 orderly
+    if member.process.may_vanish or member.observes:  # mutant: R58 orderly
         return None
     at_ms = member.lease_until_ms if member.has_lease_ended(now_ms) else now_ms
     return Crash(member.id, member.installed, member.joined_at_ms, member.seen_at_ms, at_ms)

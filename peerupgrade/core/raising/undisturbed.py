@@ -14,7 +14,8 @@ once, as when a machine with all its workers is lost. What marks a crash loop is
 member that was started after a crash soon crashes, too.
 
 Crashes and failed requests can have causes outside the release, so `bake end` overrules them. A
-health check is the program's own word, and is not overruled.
+health check is the program's own word, and is not overruled. The crashes and failed requests of an
+observer never count, because a command or a job may fail for reasons of its own.
 """
 
 from __future__ import annotations
@@ -146,7 +147,7 @@ def _has_lapsed(now_ms: int, member: Member) -> bool:
 
 
 def _is_failing(member: Member) -> bool:
-    return member.process.failed > 0
+    return member.process.failed > 0 and not member.observes
 
 
 def _is_unhealthy(member: Member) -> bool:

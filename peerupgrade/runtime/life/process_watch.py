@@ -80,13 +80,15 @@ class ProcessWatch:
             driver.tasks.keep(self._time_startup)
 
     def _report(self) -> ProcessReport:
+        need = self._startup.need if self._startup.holds_back else None
+        if self._membership.config.observes:  # or an older master would judge the release by it
+            return ProcessReport(may_vanish=True, startup_need=need)
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
         failed, answered = self._declared.answers.failures(now_s)
         if failed and told.failed and now_s < self._counted_s + _RECOUNT_S:
             failed, answered = told.failed, told.answered
         else:
             self._counted_s = now_s
-        need = self._startup.need if self._startup.holds_back else None
         return ProcessReport(failed, answered, self._is_ending or servers.is_pool_child(), need)
 
     # --- a slow startup ---------------------------------------------------------------------------

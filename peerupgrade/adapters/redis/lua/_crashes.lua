@@ -17,7 +17,7 @@ end
 -- Remembers that a member has ended suddenly, like `crash_of` in core/model/member.py.
 local function note_crash(fields)
   if (fields.bake_ms or '0') == '0' or fields.has_woken == '1' or fields.membership ~= 'serving'
-    or cjson.decode(fields.process or '{}').may_vanish then
+    or fields.observes == '1' or cjson.decode(fields.process or '{}').may_vanish then
     return
   end
   local kept = crashes_where(function(crash) return crash.installed.key == fields.installed_key end)

@@ -88,7 +88,8 @@ class PlatformCheck:
         if not (isinstance(request, requests.Exclude) and request.token):
             return
         gone = before.get(request.id) if request.id not in self.members else None
-        if gone and gone.membership is MembershipState.SERVING and not gone.has_woken:
+        is_judged = gone is not None and not (gone.has_woken or gone.observes)
+        if gone and is_judged and gone.membership is MembershipState.SERVING:
             self.crashed = [*(old for old in self.crashed if old.installed == gone.installed), gone]
 
     def _check_crashes(self, before: ClusterRecord, record: ClusterRecord) -> None:
