@@ -27,8 +27,10 @@ def look(state):
         ({}, 100),
         ({"steps": {announcement("orders", "old"): ()}}, 100),
         ({"steps": {announcement("", "old"): ()}}, 160),
+        ({"health": Health(HealthState.UNHEALTHY)}, 160),
         ({"health": Health(HealthState.UNHEALTHY, required=True)}, 160),
         ({"process": ProcessReport(9, 9)}, 160),
+        ({"process": ProcessReport(9, 9), "observes": True}, 100),
     ],
 )
 def test_the_time_starts_over_after_a_disturbance(other, until_ms):
@@ -38,6 +40,14 @@ def test_the_time_starts_over_after_a_disturbance(other, until_ms):
         stored = record(schema_bakes=bakes)
     assert look(snapshot(stored, OWN, now_ms=60)).doubt.until_ms == until_ms
     assert look(snapshot(stored, OWN, now_ms=until_ms)).doubt is None
+
+
+def test_the_time_starts_over_if_the_store_may_have_forgotten_a_member():
+    # An older master verifies the store without removing the entry.
+    verified = snapshot(record(schema_bakes=BAKING.schema_bakes, verification=90), OWN, now_ms=100)
+    assert look(verified).doubt is not None
+    stored = record(schema_bakes=due_schema_bakes(verified, 100), verification=90)
+    assert look(snapshot(stored, OWN, now_ms=100)).doubt.until_ms == 200
 
 
 def test_a_time_that_no_master_has_watched_does_not_count():

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import SchemaBake
+from peerupgrade.core.model.service import is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.raising.undisturbed import bake_ms, due_beginning
 
@@ -55,12 +56,17 @@ def valid_bakes(snapshot: FormedSnapshot, now_ms: int) -> Mapping[str, SchemaBak
     """Return the stored entries that still count, by their announcements."""
     bakes, oldest_ms = snapshot.record.schema_bakes, now_ms - _valid_ms(snapshot)
     watched = [bake for bake in bakes if bake.renewed_at_ms > oldest_ms]  # mutant: R67 unwatched
+    # The store may have lost a member since then, and an older master leaves the entries in place.
+    verified_ms = snapshot.record.verification
+    watched = [bake for bake in watched if not bake.renewed_at_ms < verified_ms <= now_ms]
     # mutant: R67 rollback
     return {bake.schema: bake for bake in watched if not rivals(snapshot, bake.schema)}
 
 
 def due_schema_bakes(snapshot: FormedSnapshot, now_ms: int) -> tuple[SchemaBake, ...]:
     """Return the entries that the cluster record should have now."""
+    if groups.names_where(snapshot, is_unhealthy):  # even by a check that holds back no raise
+        return ()
     stored, due = valid_bakes(snapshot, now_ms), []
     awaited = awaited_schemas(snapshot) if bake_ms(snapshot) else frozenset()
     for schema in sorted(stored.keys() | {one for one in awaited if not rivals(snapshot, one)}):
