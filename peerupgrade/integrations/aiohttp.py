@@ -2,6 +2,11 @@
 
 app = web.Application()
 add_node(app, node)
+
+A context that was added before the node may use the node, and whatever its `on_acting` callbacks
+have set. It may also open something that those callbacks must reach. No single order serves both,
+so the node starts first, and its callbacks are repeated after such contexts. They must tolerate
+that anyway, because they are also repeated whenever the node resumes serving.
 """
 
 from __future__ import annotations
@@ -53,12 +58,14 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
         app: An application that has not started. The middlewares that it already has run before the
             request's version is fixed.
         node: A node that is not running. It starts before every `cleanup_ctx` and `on_startup`
-            handler, and stops after every `on_cleanup` handler.
+            handler, and stops after every `on_cleanup` handler. If the application already has
+            contexts, the `on_acting` callbacks are called before them, and again after them.
         unguarded: The paths of requests to pass through untouched, because they last long or must
             always work. Give them without the prefix of an outer application.
     """
     internals = internals_of(node)
     cleanup = _Cleanup(app)
+    has_earlier_contexts = bool(app.cleanup_ctx)
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
@@ -76,6 +83,8 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
                 await cleanup.last.aclose()
 
     async def operate(_: web.Application) -> AsyncIterator[None]:
+        if has_earlier_contexts:
+            await internals.connected.driver.runner.tell_version_again()
         await node.wait_operating()
         yield
 

@@ -9,7 +9,7 @@ from aiohttp.test_utils import TestClient, TestServer
 import peerupgrade
 from peerupgrade import Node, Settings
 from peerupgrade.integrations.aiohttp import NODE, add_node
-from peerupgrade.testing import Cluster
+from peerupgrade.testing import Cluster, VirtualTimeLoop
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
@@ -170,3 +170,70 @@ async def test_a_callback_may_need_a_context_that_was_added_before_the_node():
     await runner.setup()
     assert (opened["versions"], node.operating) == (["1.0"], "1.0")
     await runner.cleanup()
+
+
+async def start_with_producer(place, *, is_inner=False, is_standalone=False, failures=0):
+    """Start an application that opens a producer at `place`, and return the order of events."""
+    settings = Settings(name="a", installed="2.0", listen="", standalone=is_standalone)
+    node = Node(settings, connect=Cluster().connect)
+    app, outer, events = web.Application(), web.Application(), []
+
+    async def open_producer(_app):
+        events.append("opened")
+
+    async def context(owner):
+        await open_producer(owner)
+        yield
+
+    async def later(_app):
+        events.append("later")
+        yield
+
+    @node.on_acting
+    async def switch(version, previous):
+        await asyncio.sleep(1)
+        if "opened" in events and events.count("failed") < failures:
+            events.append("failed")
+            raise OSError("the producer is not connected yet")
+        events.append((version, previous))
+
+    if place == "before":
+        app.cleanup_ctx.append(context)
+    elif place == "on_startup":
+        app.on_startup.append(open_producer)
+    elif place == "outer":
+        outer.cleanup_ctx.append(context)
+    add_node(app, node)
+    if place == "after":
+        app.cleanup_ctx.append(context)
+    app.cleanup_ctx.append(later)
+    if is_inner:
+        outer.add_subapp("/inner", app)
+    runner = web.AppRunner(outer if is_inner else app)
+    await runner.setup()
+    await asyncio.sleep(10)
+    await runner.cleanup()
+    return events
+
+
+CALL = ("2.0", None)
+
+
+@pytest.mark.parametrize(
+    ("place", "options", "events"),
+    [
+        ("before", {}, [CALL, "opened", CALL, "later"]),
+        ("before", {"is_inner": True}, [CALL, "opened", CALL, "later"]),
+        ("before", {"is_standalone": True}, [CALL, "opened", CALL, "later"]),
+        ("before", {"failures": 1}, [CALL, "opened", "failed", CALL, "later"]),
+        ("after", {}, [CALL, "opened", "later"]),
+        ("on_startup", {}, [CALL, "later", "opened"]),
+        ("outer", {"is_inner": True}, ["opened", CALL, "later"]),
+    ],
+)
+async def test_a_callback_is_repeated_only_after_earlier_contexts(place, options, events):
+    def run():
+        with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+            return runner.run(start_with_producer(place, **options))
+
+    assert await asyncio.to_thread(run) == events

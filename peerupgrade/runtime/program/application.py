@@ -222,6 +222,13 @@ class ApplicationRunner:
                 _log_failure("an on_acting callback", error)
             await asyncio.sleep(_PATIENCE_S)
 
+    async def tell_version_again(self) -> None:
+        """Repeat the `on_acting` callbacks for the node's last switch, until they succeed."""
+        async with self._switching:
+            if self._told is not None:
+                self._told = self._told[0], 0
+        await self._tasks.keep(self.tell_version).wait()
+
     async def _switch(self, effect: Switch) -> None:
         async with self._switching:  # callbacks for two versions never run at the same time
             began_s = time.perf_counter()
