@@ -69,7 +69,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
-        node.expect_startup()  # mutant: aiohttp startup
+        internals.expect_reported_startup()  # mutant: aiohttp startup
         await node.start()
         cleanup.last.push_async_callback(node.stop)
         starting = asyncio.create_task(report_startup())

@@ -31,7 +31,7 @@ from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.integrations.backlog import VERSION, Backlog, guard_job
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
-from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.node import Node, internals_of
 
 _FORGET_S = 2.0
 _HEADERS = "peerupgrade_headers"  # argument of every job, and key in its context
@@ -122,7 +122,7 @@ class NodeJobs:
         return [replace(job, coroutine=self._guard(job.coroutine)) for job in jobs]
 
     async def _start(self, context: _Context) -> None:
-        self._node.expect_startup()
+        internals_of(self._node).expect_reported_startup()
         await start_reachable(self._node)
         if self._backlog is not None:
             forget = self._forget_dropped(self._backlog, context["redis"])

@@ -199,7 +199,7 @@ class _Lifespan:
     async def run(self, app: Application, scope: Message) -> None:
         """Start the node, run the application, and stop the node."""
         self._startup = await self._receive()
-        self._node.expect_startup()  # mutant: ASGI startup
+        internals_of(self._node).expect_reported_startup()  # mutant: ASGI startup
         try:
             # A forked worker needs a node of its own to report its startup.
             internals_of(self._node).process.prepare(needs_store=True)

@@ -64,6 +64,11 @@ class Internals:
         """What the started node knows about itself and its cluster."""
         return self.connected.core.membership
 
+    def expect_reported_startup(self) -> None:
+        """Do the same as `Node.expect_startup`, and promise to report a successful startup."""
+        self._declared.startup.begin(is_integrated=True)
+        self.process.startup_changed()
+
     def feed(self, event: Input) -> None:
         """Give the started node's decision logic one input, and perform the actions it asks for."""
         self.connected.driver.feed(event)

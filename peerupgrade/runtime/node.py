@@ -25,7 +25,6 @@ from peerupgrade.core.membership.serving import (
 )
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.hooks import HookPhase, HookState
-from peerupgrade.core.model.member import StartupNeed
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
@@ -160,10 +159,10 @@ class Node(OldNode):
     def expect_startup(self) -> None:
         """Keep the acting version from rising until the application has finished starting.
 
-        This lasts until `startup_done` is called or the node stops. Call it before the node starts
-        if you can. A release that fails meanwhile does not lock the previous one out. The node can
-        already be used. The program's health checks must also pass before the acting version rises.
-        The integrations call this method for you.
+        This lasts until `startup_done` is called, within the limits described there, or until the
+        node stops. Call it before the node starts if you can. A release that fails meanwhile does
+        not lock the previous one out. The node can already be used. The program's health checks
+        must also pass before the acting version rises. The integrations do all this for you.
         """
         self._declared.startup.begin()
         self._process.startup_changed()
@@ -171,8 +170,9 @@ class Node(OldNode):
     def startup_done(self) -> None:
         """Report that the application has started, so that the acting version may rise again.
 
-        Until then, the version rises only for a startup that calls `wait_settled`, or that seems to
-        wait for it after 20 seconds. Migrations run only for one that calls `wait_migrated`.
+        Without this report, a startup ends when it waits in `wait_settled` or `wait_migrated`, or
+        when it has held an upgrade back for 15 minutes. If it seems to wait for the new version in
+        another way, that version rises after 20 seconds, while migrations wait.
         """
         self._declared.startup.succeed()
         self._process.startup_changed()
@@ -424,11 +424,15 @@ class Node(OldNode):
             return
         connected = self._process.connected()
         record, startup = connected.core.membership.record, self._declared.startup
-        if startup.is_pending and (record is None or not reached(record)):
-            startup.need = StartupNeed.RAISE  # or the startup would wait for itself
-            startup.awaits_migrations |= for_data
+        is_in_startup, must_wait = startup.is_pending, record is None or not reached(record)
+        if is_in_startup and must_wait:
+            startup.wait_began(for_data=for_data)
             self._process.startup_changed()
-        await connected.inside(connected.conditions.wait_record(reached, goal, timeout_s))
+        try:
+            await connected.inside(connected.conditions.wait_record(reached, goal, timeout_s))
+        finally:
+            if is_in_startup:
+                startup.wait_ended(connected.ports.clock.now_s(), has_waited=must_wait)
 
     async def wait_ended(self) -> BaseException:
         """Wait until the node has failed or was excluded, and return the error.

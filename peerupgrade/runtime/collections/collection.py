@@ -104,6 +104,7 @@ class Access:
         obstacle: Returns why the node may not write now, or "" if that is unknown.
         registered: Is called with the name of a collection and its new format.
         is_outage: Tells whether only the store keeps the node from writing.
+        asks_version: Is called when the program may be waiting for a format that is not active yet.
     """
 
     call: Callable[[DataRequest], Awaitable[Reply]]
@@ -115,6 +116,7 @@ class Access:
     obstacle: Callable[[], str] = lambda: ""
     registered: Callable[[str, Version], None] = lambda _collection, _format: None
     is_outage: Callable[[], bool] = lambda: False
+    asks_version: Callable[[], None] = lambda: None
 
 
 class Collection:
@@ -167,6 +169,7 @@ class Collection:
         Raises:
             StaleVersionError: The node may not serve now.
         """
+        self._access.asks_version()
         _, operating = self._writer()
         return self.formats.written_at(operating)
 
@@ -337,8 +340,14 @@ class Collection:
         if self._access.current_writer() is None:
             await self._access.catch_up(None, "")
         origin, operating = self._writer()
-        target = self.formats.written_at(operating)
-        wire = tuple(change.encode(self.formats, target) for change in changes)
+        needs_newer = True  # unless the changes can be written as they were meant
+        try:
+            target = self.formats.written_at(operating)
+            wire = tuple(change.encode(self.formats, target) for change in changes)
+            needs_newer = any(change.format not in (None, target) for change in changes)
+        finally:
+            if needs_newer and any(version > operating for version in self.formats.versions):
+                self._access.asks_version()
         self._check_size(wire)
         for change, put in zip(changes, wire, strict=True):
             if isinstance(put, Put):

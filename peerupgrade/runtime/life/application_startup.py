@@ -10,19 +10,33 @@ only in its own methods. After 20 seconds, it also lets the cluster go on as far
 
 Nothing is let go beside an older member: no such wait could end then, and a rollout would take the
 next node down while this one does not serve yet.
+
+Migrations wait for the end of the startup. Some programs never report that end, and some startups
+watch their database for a migration. So a startup also ends in these cases:
+
+    It waits in `wait_migrated` or `wait_settled`.                At once.
+    It keeps working at the new version, without an integration.  After 20 seconds.
+    It alone holds the upgrade back.                              After 15 minutes.
+
+An integration is sure to report the end, so its startup gets another 20 seconds after
+`wait_settled`, in which it can still fail. The last limit cannot tell a startup that waits from one
+that hangs. It is therefore longer than the time after which platforms give up a deploy, which is
+ten minutes on Kubernetes.
 """
 
 from __future__ import annotations
 
+from math import inf
 from mmap import mmap
 
 from peerupgrade.core.data.progress import hook_versions
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import StartupNeed
 from peerupgrade.core.model.snapshot import FormedSnapshot
-from peerupgrade.core.raising.blockers import has_raise_ahead
+from peerupgrade.core.raising.blockers import has_raise_ahead, lowest_installed
+from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals
 
-SLOW_S = 20.0
+SLOW_S, LAST_S = 20.0, 900.0
 
 
 class ApplicationStartup:
@@ -30,28 +44,48 @@ class ApplicationStartup:
 
     Attributes:
         is_expected: Whether the application reports its startup.
+        is_integrated: Whether an integration makes that report, so that it is sure to come.
         need: How far the cluster may go meanwhile.
-        awaits_migrations: Whether the application waits for the end of the upgrade, so that its
-            startup holds nothing back.
+        is_let_go: Whether the startup holds nothing back, although it has not succeeded yet.
+        ends_at_s: When the startup ends without a report, because it has waited for a version.
         has_asked: Whether the application has asked for the version since this was last cleared.
     """
 
     def __init__(self) -> None:
-        self.is_expected = self.awaits_migrations = self.has_asked = False
+        self.is_expected = self.is_integrated = self.is_let_go = self.has_asked = False
+        self.ends_at_s = inf
         self.need: StartupNeed | None = None
         # A server may start the node before it forks, and report the success in a worker.
         self._has_succeeded = self._inherited = mmap(-1, 1)
 
-    def begin(self) -> None:
+    def begin(self, *, is_integrated: bool = False) -> None:
         """Expect a startup, whose success no sibling of this process can report."""
         if not self.is_pending:
-            self.need, self.awaits_migrations = None, False
+            self.need, self.ends_at_s = None, inf
+            self.is_integrated = self.is_let_go = False
+        self.is_integrated |= is_integrated
         self._inherited = self._has_succeeded
         self.is_expected, self._has_succeeded = True, mmap(-1, 1)
 
     def succeed(self) -> None:
         """Note that the application has started."""
         self._has_succeeded[0] = self._inherited[0] = 1
+
+    def wait_began(self, *, for_data: bool) -> None:
+        """Let the cluster go on, because the startup would otherwise wait for itself."""
+        self.need = StartupNeed.RAISE
+        self.is_let_go |= for_data or not self.is_integrated
+
+    def wait_ended(self, now_s: float, *, has_waited: bool) -> None:
+        """Let the startup end soon. Without `has_waited`, its version had been reached before."""
+        if has_waited or not self.is_integrated:
+            self.ends_at_s = min(self.ends_at_s, now_s + SLOW_S)
+
+    def end(self) -> None:
+        """Hold nothing back any longer. An integration will still report a failure."""
+        self.is_let_go = True
+        if not self.is_integrated:
+            self.succeed()
 
     def forget(self) -> None:
         """Expect no startup, because the node has stopped, or the startup is the parent's."""
@@ -65,7 +99,16 @@ class ApplicationStartup:
     @property
     def holds_back(self) -> bool:
         """True if the startup holds back any part of an upgrade."""
-        return self.is_pending and not self.awaits_migrations
+        return self.is_pending and not self.is_let_go
+
+
+def is_upgrade_due(snapshot: FormedSnapshot) -> bool:
+    """True if a raise, a migration or a contraction may be waiting for nothing but a startup."""
+    record, lowest = snapshot.record, lowest_installed(snapshot)
+    if record.hold is not None and has_raise_ahead(snapshot):
+        return False
+    is_newer = lowest is not None and lowest > record.data
+    return is_newer or any(not rivals(snapshot, one) for one in awaited_schemas(snapshot))
 
 
 def possible_need(snapshot: FormedSnapshot, *, watches_version: bool) -> StartupNeed | None:

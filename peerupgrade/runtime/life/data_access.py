@@ -43,6 +43,9 @@ def data_access(declared: Declaration, process: Process) -> Access:
     def registered(collection: str, version: Version) -> None:
         process.lifetime.format_registered(collection, version)
 
+    def asks_version() -> None:
+        declared.startup.has_asked = True
+
     latency = declared.application.latency
     return Access(
         call,
@@ -54,6 +57,7 @@ def data_access(declared: Declaration, process: Process) -> Access:
         obstacle,
         registered,
         partial(_is_outage, process),
+        asks_version,
     )
 
 

@@ -22,11 +22,17 @@ from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, Progra
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import Leave, ReadSnapshot
 from peerupgrade.core.model.member import ProcessReport, StartupNeed
-from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.core.model.snapshot import FormedSnapshot, is_formed
+from peerupgrade.core.raising.blockers import has_raise_ahead
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
-from peerupgrade.runtime.life.application_startup import SLOW_S, possible_need
+from peerupgrade.runtime.life.application_startup import (
+    LAST_S,
+    SLOW_S,
+    is_upgrade_due,
+    possible_need,
+)
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 
@@ -66,6 +72,8 @@ class ProcessWatch:
             with suppress(RuntimeError):  # the loop has just ended
                 self._connected.loop.call_soon_threadsafe(self.update)
             return
+        if startup.is_pending and self._connected.ports.clock.now_s() >= startup.ends_at_s:
+            startup.end()
         self._is_ending &= not startup.is_pending
         if (report := self._report()) != self._membership.process:
             driver.feed(ProcessSeen(report))
@@ -75,7 +83,7 @@ class ProcessWatch:
             driver.feed(
                 ProgramChanged(ProgramState.STARTING if is_starting else ProgramState.STARTED)
             )
-        if is_starting and not self._is_timed:
+        if startup.holds_back and not self._is_timed:
             self._is_timed = True
             driver.tasks.keep(self._time_startup)
 
@@ -99,33 +107,55 @@ class ProcessWatch:
         await asyncio.sleep(SLOW_S / 2)
         startup.has_asked = False  # many startups ask once, and do not wait for another answer
         await asyncio.sleep(SLOW_S / 2)
-        has_warned = False
+        now_s, has_warned = self._connected.ports.clock.now_s, False
+        due_s = risen_s = now_s()  # since when the upgrade is due, and its version is active
         while startup.holds_back:
-            need = await self._need()
+            snapshot = await self._snapshot()
             if not startup.holds_back:
                 break
-            record = membership.record
+            if snapshot is None or not is_upgrade_due(snapshot):
+                due_s = risen_s = now_s()
+            elif has_raise_ahead(snapshot):
+                risen_s = now_s()
+            elif now_s() < risen_s + SLOW_S / 2:
+                startup.has_asked = False
+            is_working = startup.has_asked and not startup.is_integrated
+            if now_s() >= due_s + LAST_S or (is_working and now_s() >= risen_s + SLOW_S):
+                _log.warning(
+                    "%s: The application has not reported the end of its startup, but may be"
+                    " serving or waiting for a migration. The upgrade now goes on without it.",
+                    membership.config.id,
+                )
+                startup.end()
+                self.update()
+                break
+            need, record = self._need(snapshot), membership.record
             is_upgrading = record and record.data and record.data < membership.config.installed
             if need != startup.need or (is_upgrading and not has_warned):
                 startup.need, has_warned = need, True
                 _log.warning(
                     "%s: The application has been starting for over %.0f s. %s. Migrations wait for"
-                    " node.startup_done(); a startup that needs them must call node.wait_migrated.",
-                    *(membership.config.id, SLOW_S, _LETS_GO[need]),
+                    " node.startup_done() for up to %.0f minutes; a startup that needs them should"
+                    " call node.wait_migrated.",
+                    *(membership.config.id, SLOW_S, _LETS_GO[need], LAST_S / 60),
                 )
                 self.update()
             await asyncio.sleep(_SLOW_LOOK_S)
         self._is_timed = False
 
-    async def _need(self) -> StartupNeed | None:
-        startup, found = self._startup, None
-        if startup.need is not StartupNeed.RAISE:
-            with suppress(PeerUpgradeError):
-                reply = await self._connected.ports.store.call(ReadSnapshot())
-                if isinstance(reply, SnapshotRead) and is_formed(reply.snapshot):
-                    watches = startup.has_asked or self._declared.application.switches.tell_program
-                    found = possible_need(reply.snapshot, watches_version=watches)
-        return startup.need if startup.need is StartupNeed.RAISE else found or startup.need
+    async def _snapshot(self) -> FormedSnapshot | None:
+        with suppress(PeerUpgradeError):
+            reply = await self._connected.ports.store.call(ReadSnapshot())
+            if isinstance(reply, SnapshotRead) and is_formed(snapshot := reply.snapshot):
+                return snapshot
+        return None
+
+    def _need(self, snapshot: FormedSnapshot | None) -> StartupNeed | None:
+        startup = self._startup
+        if snapshot is None or startup.need is StartupNeed.RAISE:
+            return startup.need
+        watches = startup.has_asked or self._declared.application.switches.tell_program
+        return possible_need(snapshot, watches_version=watches) or startup.need
 
     # --- the end ----------------------------------------------------------------------------------
 
