@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Container
 from contextlib import AsyncExitStack
+from functools import partial
 from http import HTTPStatus
 from typing import Any, cast
 
@@ -65,7 +66,6 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     """
     internals = internals_of(node)
     cleanup = _Cleanup(app)
-    has_earlier_contexts = bool(app.cleanup_ctx)
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
@@ -81,12 +81,6 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
             starting.cancel()
             if not cleanup.is_sent:  # after a failed startup, aiohttp ends only the contexts
                 await cleanup.last.aclose()
-
-    async def operate(_: web.Application) -> AsyncIterator[None]:
-        if has_earlier_contexts:
-            await internals.connected.driver.runner.tell_version_again()
-        await node.wait_operating()
-        yield
 
     async def report_startup() -> None:
         # No signal follows the last handler of `on_startup`, but the runner then freezes the app.
@@ -115,9 +109,19 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
             guards.end(operation)
 
     app[NODE] = node
+    app.cleanup_ctx.append(partial(_operate, node, follows_contexts=bool(app.cleanup_ctx)))
     app.cleanup_ctx.insert(0, run)
-    app.cleanup_ctx.append(operate)
     app.middlewares.append(guard)
+
+
+async def _operate(
+    node: Node, _app: web.Application, *, follows_contexts: bool
+) -> AsyncIterator[None]:
+    """Wait until the callbacks have reached what the contexts so far have opened."""
+    if follows_contexts:
+        await internals_of(node).connected.driver.runner.tell_version_again()
+    await node.wait_operating()
+    yield
 
 
 async def _operating_or_failing(node: Node) -> None:
