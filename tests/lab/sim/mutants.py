@@ -16,6 +16,7 @@ MUTANTS = [
     Mutant("R65", "a release that breaks the old nodes is pushed through", "frozenset()"),
     Mutant("R65 back", "a rollback waits for a node that the release still breaks", "False"),
     Mutant("R66", "an interrupted installation is not repeated", "True"),
+    Mutant("R66 own", "an installation that restarts its own agent is repeated", "False"),
     Mutant("R66 again", "a second rollout takes half a release for installed", "False"),
     Mutant("R46 doubt", "the version rises while an upgraded node fails its probes", "False"),
     Mutant("turn start", "a release that does not start is not rolled back", "False"),

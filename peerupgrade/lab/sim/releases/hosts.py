@@ -10,7 +10,8 @@ from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.rollout.interruptions import was_install_completed
+from peerupgrade.core.rollout.interruptions import Ending, was_install_completed
+from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.observed import StepBegins
 from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
@@ -26,6 +27,7 @@ class Hosts(World):
 
     programs: Programs = field(init=False)
     _has_broken_install: bool = False
+    _endings: dict[tuple[str, str, int], list[Ending]] = field(default_factory=dict)
 
     def lowest_supported(self, version: int) -> Version:
         """Return the first version, so that a fixed release can skip the bad one."""
@@ -40,7 +42,7 @@ class Hosts(World):
         match effect:
             case effects.RunTurnStep(order):
                 if not order.check_only:
-                    self.observe(self, StepBegins(machine, order))
+                    self._begin_step(machine, order)
                 end = partial(self._end_step, machine, order)
                 self.act_later(machine, self.rng.uniform(*_STEP_S), end)
             case effects.MeasureChecks():
@@ -51,6 +53,22 @@ class Hosts(World):
                 self.feed_later(machine, 0.0, inputs.ChecksMeasured(effect.call, samples))
             case _:
                 World.perform(self, machine, effect)
+
+    def _begin_step(self, machine: Machine, order: effects.TurnStepOrder) -> None:
+        self.observe(self, StepBegins(machine, order))
+        if order.progress.step is TurnStep.INSTALL:
+            endings = self._endings_of(machine, order.progress)
+            if Ending.OWN in endings:
+                require(f"S49: {machine.name} repeats an installation that restarted its agent")
+            endings.append(Ending.CRASH)  # unless the step gets further
+
+    def _endings_of(self, machine: Machine, progress: TurnProgress) -> list[Ending]:
+        """Return how each run of this installation has ended, as the machine's disk has it."""
+        return self._endings.setdefault((machine.name, progress.turn, progress.attempt), [])
+
+    def _reboot(self, machine: Machine) -> None:
+        self.kill(machine)
+        self.agenda.after(_REBOOT_S, partial(self.revive, machine))
 
     def _end_step(self, machine: Machine, order: effects.TurnStepOrder) -> None:
         if order.check_only:
@@ -66,7 +84,8 @@ class Hosts(World):
     def _check(self, machine: Machine, progress: TurnProgress) -> StepOutcome:
         if progress.step is not TurnStep.INSTALL:
             return StepOutcome.NOT_DONE
-        return StepOutcome.of(was_install_completed(progress, self.versions[machine.version]))
+        installed, endings = self.versions[machine.version], self._endings_of(machine, progress)
+        return StepOutcome.of(was_install_completed(progress, installed, endings))
 
     def _run(self, machine: Machine, progress: TurnProgress) -> bool:
         """Carry out a step, and return whether it has succeeded."""
@@ -77,7 +96,7 @@ class Hosts(World):
             case TurnStep.UNDRAIN:
                 programs.drained.discard(machine.name)
             case TurnStep.INSTALL:
-                return self._install(machine, progress.version)
+                return self._install(machine, progress)
             case TurnStep.RESTART:
                 return self._restart(machine)
             case TurnStep.VERIFY:
@@ -86,18 +105,20 @@ class Hosts(World):
                 pass
         return True
 
-    def _install(self, machine: Machine, version: Version) -> bool:
+    def _install(self, machine: Machine, progress: TurnProgress) -> bool:
         """Install in two parts, of which the first changes the version, as `git checkout` does."""
-        machine.version = self.versions.index(version)
+        machine.version = self.versions.index(progress.version)
         flaw = self.programs.flaw_on(machine)
         if self._has_broken_install or flaw not in (Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS):
             self.programs.half_installed.discard(machine.name)
+            if flaw is Flaw.RESTARTS_AGENT:
+                self._endings_of(machine, progress)[-1] = Ending.OWN
+                self._reboot(machine)
             return True
         self._has_broken_install = True
         self.programs.half_installed.add(machine.name)
         if flaw is Flaw.HALF_INSTALLED:
-            self.kill(machine)
-            self.agenda.after(_REBOOT_S, partial(self.revive, machine))
+            self._reboot(machine)
         return False
 
     def _restart(self, machine: Machine) -> bool:

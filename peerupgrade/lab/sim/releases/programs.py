@@ -32,11 +32,13 @@ class Flaw(StrEnum):
     FAILS_VERIFY = "fails its verify step"
     FAILS_CHECKS = "answers with errors that only a check notices"
     BREAKS_OLD = "breaks the old nodes"
+    RESTARTS_AGENT = "restarts its agent at the end of its installation"
 
     @property
     def is_harmless(self) -> bool:
         """True if the release works once it is completely installed and has started."""
-        return self in (Flaw.NONE, Flaw.STARTS_SLOWLY, Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS)
+        of_installer = (Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS, Flaw.RESTARTS_AGENT)
+        return self in (Flaw.NONE, Flaw.STARTS_SLOWLY, *of_installer)
 
     @property
     def is_hidden(self) -> bool:

@@ -34,6 +34,8 @@ _CHECK = Check(name="errors", at_most=0.1, samples=2, interval_s=1.0)
 _NOTICE_S = 1.5  # one probe or sample, and its report
 _PATIENCE_S = 240.0
 _OPERATOR = "operator"
+# Tests replay old seeds, which must draw from the same list.
+_FIRST_FLAWS = tuple(flaw for flaw in Flaw if flaw is not Flaw.RESTARTS_AGENT)
 
 
 class Mishap(StrEnum):
@@ -74,7 +76,8 @@ class Scenario:
 
 def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None = None) -> Scenario:
     """Choose a scenario at random, apart from what is given."""
-    flaw, nodes = flaw or rng.choice(list(Flaw)), rng.choice((2, 3, 3, 4, 5))
+    is_free = flaw is None and mishap is None
+    flaw, nodes = flaw or rng.choice(_FIRST_FLAWS), rng.choice((2, 3, 3, 4, 5))
     supervision = rng.choice((None, _SUPERVISION, _SUPERVISION))
     config = WorldConfig(
         nodes=nodes,
@@ -96,6 +99,8 @@ def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None =
     mishap = mishap or rng.choice(list(Mishap))
     if flaw is Flaw.STARTS_SLOWLY and mishap is Mishap.REBOOT:
         mishap = Mishap.NONE  # outside its turn, a program that starts this slowly has failed
+    if is_free and flaw is Flaw.NONE:
+        flaw = rng.choice((Flaw.NONE, Flaw.RESTARTS_AGENT))
     return Scenario(config, strategy, flaw, hosts, mishap, goes_on)
 
 
