@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from contextlib import suppress
 from pathlib import Path
 
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.notifying.service_manager import ServiceManager
 from peerupgrade.agent.steps import TurnSteps
+from peerupgrade.base.reading import bounded
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.program.calling import call_step
@@ -27,6 +29,7 @@ from peerupgrade.runtime.program.turn_callbacks import TurnContext
 log = logging.getLogger("peerupgrade")
 
 _RETRY_S = (1.0, 30.0)
+_BEFORE_UNDRAINING = re.compile(r'(?m)^__version__ = "0\.(1\.|2\.0\.dev)')
 
 
 class SlotDrain:
@@ -57,7 +60,7 @@ class SlotDrain:
 
         `timeout_s` is how long systemd must then wait for the step and the rest of the stop.
         """
-        if "drain" not in self._steps:
+        if "drain" not in self._steps or not _next_agent_undrains():
             return
         try:
             if not await self._node.has_slot_of_operator():
@@ -95,3 +98,11 @@ class SlotDrain:
             return False
         log.info("%s: The %s step for the planned stop has succeeded.", name, step)
         return True
+
+
+def _next_agent_undrains() -> bool:
+    """False if the release of peerupgrade on the disk is now too old to undrain after a stop."""
+    with suppress(OSError):
+        source = bounded.file_text(Path(__file__).parents[2] / "__init__.py")
+        return _BEFORE_UNDRAINING.search(source) is None
+    return True
