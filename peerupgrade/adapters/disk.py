@@ -160,6 +160,7 @@ class FileDisk:
     """
 
     def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self._path = directory / _FILE
         self._fd: int | None = None  # None: the next save creates a new file
         self._number = 0  # of the last save

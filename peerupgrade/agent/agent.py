@@ -57,6 +57,7 @@ from peerupgrade.agent.program.supervisor import Supervisor
 from peerupgrade.agent.steps import TurnSteps, load_steps, version_reader, with_commands
 from peerupgrade.agent.upgrading.acting_command import ActingCommand
 from peerupgrade.agent.upgrading.hook_commands import HookCommand
+from peerupgrade.agent.upgrading.install_stop import InstallStop
 from peerupgrade.agent.upgrading.slot_drain import SlotDrain
 from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.agent.upgrading.tasks import with_tasks
@@ -224,6 +225,7 @@ class Agent:
             self._program = Supervisor(own, acting_file, read_versions, handover.program)
             self._turn_steps = self._program.turn_steps(turn_steps)
             self.read_versions = self._program.read_installed
+        self._install_stop = InstallStop(own.install_command)
         self._checks = tuple(upgrade_checks(own))
         self._notifying = notifying(own, settings.cluster)
         self._service_manager = manager
@@ -318,6 +320,7 @@ class Agent:
                 stack.pop_all()
                 await self._hand_over(url)
             self._service_manager.notify(STOPPING="1", STATUS="stopping")
+            await self._install_stop.finish(self.settings.name, self.settings.stop_timeout_s)
             if self._program is not None:
                 stop_s = self._own.run_stop_s + self.settings.stop_timeout_s
                 await slot_drain.drain(self._service_manager, self._own.step_timeout_s + stop_s)
@@ -409,6 +412,10 @@ class Agent:
             if own.run_listen:
                 node.let_releases_take_over()
         turn_steps = with_tasks(own, self._turn_steps, state_directory(settings))
+        if own.install_command:
+            install, is_done = turn_steps["install"]
+            watched = self._install_stop.watching(install, node.note_install_ending)
+            turn_steps["install"] = watched, is_done
         if own.on_acting_command:
             tell = ActingCommand(own.on_acting_command, own.step_timeout_s)
             node.on_acting(tell)
@@ -500,6 +507,7 @@ class Agent:
         now_s = asyncio.get_running_loop().time()
         if self._first_signal is None:
             self._first_signal = (number, now_s)
+            self._install_stop.signalled()
             self._signalled.set()
             return
         first, since_s = self._first_signal
@@ -562,6 +570,7 @@ class Agent:
             except ConfigError as error:
                 log.error("the agent is not replaced: %s", error)  # noqa: TRY400 - no bug
                 return
+            await self._install_stop.leave_to_next_agent()
             await STEP_PROGRAMS.until_idle()
             if self._program is not None:
                 await self._program.succession.until_alone()

@@ -26,6 +26,7 @@ from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.rollout.interruptions import Ending
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.operators.failing_commands import report_failing_commands
@@ -95,6 +96,10 @@ class AgentNode(Node):
         a restart of the agent.
         """
         self._internals.role.has_lasting_switches = True
+
+    def note_install_ending(self, ending: Ending) -> None:
+        """Tell the next agent how the running install step ends."""
+        self._internals.application.turns.endings.note(ending)
 
     def listen_with(self, listener: Listener) -> None:
         """Let `serve` use sockets that are already open, instead of opening its own."""

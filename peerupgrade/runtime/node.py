@@ -42,6 +42,7 @@ from peerupgrade.runtime.operators.receivers import Notifying, OnNotification
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.runtime.program.hook_callbacks import Register
+from peerupgrade.runtime.program.install_endings import note_own_end
 from peerupgrade.runtime.program.switches import OnActing
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
@@ -229,6 +230,7 @@ class Node(OldNode):
             leave: Whether the node leaves the cluster. If not, it stays a member that is marked as
                 away (not serving). The default is the setting `on_stop`.
         """
+        note_own_end()
         lifetime = self._process.lifetime
         await lifetime.in_own_loop(lifetime.stop(leave=leave))
 
@@ -539,8 +541,9 @@ class Node(OldNode):
             is_done: A function that tells whether the step was completed, if the process has ended
                 during it. With True the upgrade continues with the next step, with False the step
                 runs again, and with None an operator decides. By default, `verify` runs again, and
-                `restart` is done if this process has started since. `install` runs again; it is
-                done if the process ends in it once more, and has had the new version both times.
+                `restart` is done if this process has started since. `install` is done if the
+                callback has ended the process itself and the new version has started. Otherwise it
+                runs again, and is done if the process ends in it once more with the new version.
 
         Raises:
             ConfigError: There is no such step, or it already has a callback.

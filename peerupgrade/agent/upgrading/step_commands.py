@@ -8,7 +8,7 @@ from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.config.command_line import check_placeholders, command_label
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
-from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, TurnContext
+from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, SharedCheck, TurnContext
 
 log = logging.getLogger("peerupgrade")
 
@@ -61,7 +61,7 @@ def _is_done(settings: AgentSettings, step: str) -> IsStepDone | None:
             return None
         return _DONE.get((await _run(settings, "is_done_command", context)).status)
 
-    return is_done
+    return SharedCheck(is_done)
 
 
 async def _run(settings: AgentSettings, setting: str, context: TurnContext) -> Ran:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from peerupgrade.adapters.advertising import follows_store
+from peerupgrade.adapters.disk import FileDisk
 from peerupgrade.adapters.gossip import GossipLink
 from peerupgrade.adapters.posix import require_posix
 from peerupgrade.adapters.redis.link import RedisLink
@@ -169,6 +170,8 @@ class Lifetime:
         if self._parent and self._memory and (told := self._memory.recall()):
             core.session.receive_peer_record(told)  # it has no effects before the start
         self.guards.attach(ports.clock.now_s, self._are_children_drained)
+        if isinstance(ports.disk, FileDisk):
+            declared.application.turns.endings.path = ports.disk.directory / "install-endings"
         driver = Driver(core, ports, declared.application, self.guards, self._after_input)
         driver.on_tick = self._check_process
         waiters = Waiters()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from typing import Protocol, TypeAlias
 
@@ -16,9 +17,10 @@ from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.inputs import InstalledChanged, StepOutcome
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.rollout.interruptions import was_install_completed
-from peerupgrade.errors import ConfigError, TimeLimitError
+from peerupgrade.core.rollout.interruptions import Ending, was_install_completed, weigh_answer
+from peerupgrade.errors import ConfigError, PeerUpgradeError, TimeLimitError
 from peerupgrade.runtime.program.calling import call_step, check_callback
+from peerupgrade.runtime.program.install_endings import InstallEndings, noticing_own_end
 
 _OWN_STEPS = (TurnStep.LEAVE, TurnStep.RETURN)  # the node itself performs them
 
@@ -134,6 +136,17 @@ class BuiltInSteps(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
+class SharedCheck:
+    """An `is_done` function that serves all steps, and may know nothing about `install`."""
+
+    ask: Callable[[TurnContext], Awaitable[bool | None]]
+
+    def __call__(self, context: TurnContext) -> Awaitable[bool | None]:
+        """Ask the function."""
+        return self.ask(context)
+
+
+@dataclass(frozen=True, slots=True)
 class _Callbacks:
     run: RunStep
     is_done: IsStepDone | None
@@ -147,6 +160,7 @@ class TurnCallbacks:
 
     def __init__(self, installed: Version) -> None:
         self._installed = installed
+        self.endings = InstallEndings()
         self._callbacks: dict[TurnStep, _Callbacks] = {}
         self._read: Callable[[], Awaitable[InstalledChanged]] | None = None
 
@@ -220,12 +234,27 @@ class TurnCallbacks:
         context = TurnContext(
             work.step, str(work.version), str(work.before), work.attempt, report_wait, work.task
         )
+        if work.step is TurnStep.DRAIN:  # the ids of turns begin anew with a new store
+            self.endings.forget()
         callbacks = self._callbacks.get(work.step)
         if callbacks is None:
             return StepOutcome.DONE, ""
         if order.check_only:
             return await self._check(callbacks, context, work), ""
+        if work.step is TurnStep.INSTALL:
+            return StepOutcome.DONE, await self._install(callbacks.run, context, work) or ""
         return StepOutcome.DONE, await call_step(callbacks.run, context) or ""
+
+    async def _install(self, run: RunStep, context: TurnContext, work: TurnProgress) -> str | None:
+        self.endings.begin(work)
+        try:  # an agent watches its commands itself
+            with noticing_own_end(self.endings) if self._read is None else nullcontext():
+                output = await call_step(run, context)
+        except Exception:
+            self.endings.note(Ending.CRASH)  # in case the process ends before the failure is saved
+            raise
+        self.endings.note(Ending.FINISHED)
+        return output
 
     async def _check(
         self, callbacks: _Callbacks, context: TurnContext, work: TurnProgress
@@ -233,9 +262,18 @@ class TurnCallbacks:
         is_done: bool | None
         if callbacks.is_done is not None:
             is_done = await call_step(callbacks.is_done, context)
+            if work.step is TurnStep.INSTALL and isinstance(callbacks.is_done, SharedCheck):
+                installed = work.before
+                with suppress(PeerUpgradeError):  # half a release may have no readable version
+                    installed = await self._installed_now()
+                is_done = weigh_answer(work, installed, self.endings.read(work), answer=is_done)
         else:
             is_done = await self._is_done(work)
         return StepOutcome.of(is_done)
+
+    async def _installed_now(self) -> Version:
+        reading = await self.read()
+        return reading.installed if reading is not None else self._installed
 
     async def _is_done(self, work: TurnProgress) -> bool | None:
         """Return whether an interrupted upgrade step was completed, or None if that is unknown.
@@ -244,9 +282,9 @@ class TurnCallbacks:
         """
         match work.step:
             case TurnStep.INSTALL:
-                reading = await self.read()
-                installed = reading.installed if reading is not None else self._installed
-                return was_install_completed(work, installed, is_running=reading is None)
+                installed, endings = await self._installed_now(), self.endings.read(work)
+                is_running = self._read is None
+                return was_install_completed(work, installed, endings, is_running=is_running)
             case TurnStep.RESTART:  # this process is the program, and has started since
                 return True if self._read is None else None
             case TurnStep.VERIFY:  # it changes nothing, so it can run again
