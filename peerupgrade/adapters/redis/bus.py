@@ -28,7 +28,7 @@ from peerupgrade.adapters.wire.record_changes import read_broadcast
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.errors import PeerUpgradeError, ServerRefusesError
 
 _log = logging.getLogger(__name__)
 
@@ -84,7 +84,7 @@ class RedisBus:
         return 0.0 if self.failure is None else now_s - self._failed_at_s
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
-        """Receive the cluster's broadcasts until cancelled, and reconnect when necessary.
+        """Receive the cluster's broadcasts until cancelled or closed; reconnect if necessary.
 
         Args:
             receive: The function to call with each message, and with a `Subscribed` message after
@@ -103,12 +103,15 @@ class RedisBus:
             try:
                 await self._listen_once(channels, receive, members=members)
             except PeerUpgradeError as error:
+                if self._client.is_closed:
+                    return
                 lasted = loop.time() - began_s > 2 * longest_s
                 failures = 1 if lasted else failures + 1
                 if not members:
                     self._failed_at_s = loop.time() - self.failing_s
                     self.failure = Failed.from_error(error)
-                if failures == 1:
+                # The node's requests meet the same refusal, and report it once for all.
+                if failures == 1 and not isinstance(error, ServerRefusesError):
                     _log.warning("%s", error)
             wait_s = min(longest_s, shortest_s * 2 ** min(failures - 1, 10))
             await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))  # noqa: S311 - not a secret

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from peerupgrade.adapters.redis.connection import Arg, StoreConnection
-from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError, explained
+from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ClosedError, ReplyError, explained
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import StoreUrl
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
@@ -53,7 +53,7 @@ def _watch_idleness(shared: Shared) -> None:
     """Close a connection as soon as no request has used it for `_IDLE_S`."""
     left_s = _IDLE_S if shared.requests else shared.used_s + _IDLE_S - time.monotonic()
     if left_s <= 0:
-        shared.connection.lose(ConnectionAbortedError("the connection was idle"))
+        shared.connection.lose(ClosedError("the connection was idle"))
     elif not shared.connection.lost.done():
         asyncio.get_running_loop().call_later(left_s, _watch_idleness, shared)
 
@@ -86,6 +86,9 @@ class StoreClient:
         timeout_s: The limit for each round trip.
         closes_idle: Whether the connection is closed when no request has used it for a while.
         spares: Returns other clients of the same server, whose open connections may be borrowed.
+
+    Attributes:
+        is_closed: Whether `aclose` was called.
     """
 
     def __init__(
@@ -101,7 +104,7 @@ class StoreClient:
         self._shared: Shared | None = None
         self._closes_idle, self._spares = closes_idle, spares
         self._borrows_until_s = -inf
-        self._is_closed = False
+        self.is_closed = False
         self._connecting: asyncio.Task[Shared] | None = None
 
     @property
@@ -125,6 +128,10 @@ class StoreClient:
             ConfigError: A setting is wrong, for example the password.
         """
         return _Use(self, doing)
+
+    async def confirm(self, connection: StoreConnection) -> None:
+        """Check after a write that no known failover will lose it. Call this within `use`."""
+        await self._link.access.sentinels.confirm(connection)
 
     def post(self, *command: Arg) -> None:
         """Send a command without waiting for its reply. Without an open connection, drop it."""
@@ -195,7 +202,7 @@ class StoreClient:
     async def _connect(self, doing: str) -> Shared:
         if self._shared is not None and self._shared.connection.lost.done():  # while it was idle
             await self._drop(self._shared, self._shared.connection.lost.result())
-        if self._is_closed:
+        if self.is_closed:
             raise UnavailableError(f"cannot {doing}: the connection was closed")
         if self._shared is not None:  # another request has connected in the meantime
             return self._shared
@@ -210,7 +217,7 @@ class StoreClient:
         return attempt.result()
 
     async def _open(self) -> Shared:
-        connection = await self._link.connect(timeout_s=self._timeout_s)
+        connection = await self._link.connect(timeout_s=self._timeout_s, is_lasting=True)
         self._shared = Shared(connection, self, asyncio.get_running_loop().time())
         if self._closes_idle:
             _watch_idleness(self._shared)
@@ -223,12 +230,12 @@ class StoreClient:
 
     async def aclose(self) -> None:
         """Close the connection once its pending requests have ended."""
-        self._is_closed = True
+        self.is_closed = True
         if self._connecting is not None:
             self._connecting.cancel()
             await asyncio.wait([self._connecting])
         if self._shared is not None:
-            await self._drop(self._shared, ConnectionAbortedError("the client was closed"))
+            await self._drop(self._shared, ClosedError("the client was closed"))
 
     async def _drop(self, shared: Shared, reason: Exception) -> None:
         shared.dropped = reason

@@ -23,8 +23,9 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
-from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
+from peerupgrade.adapters.redis.errors import ClosedError, ProtocolError, ReplyError
 from peerupgrade.adapters.redis.scripts import Script
+from peerupgrade.adapters.redis.url import Address
 from peerupgrade.adapters.time_limits import STEPS
 
 if TYPE_CHECKING:
@@ -91,15 +92,18 @@ class StoreConnection(Commands, asyncio.Protocol):
     Args:
         make: Makes the connection of redis-py, given its argument `on_wait`.
         timeout_s: The limit for each reply, after which the connection is given up.
+        address: The name and port of the server; None for a Unix socket.
 
     Attributes:
+        on_demotion: Is called with this connection and a reply that shows its server is a replica.
         lost: A future that is done once the connection is lost. Its result is the reason.
         received_at_s: When the last data arrived, by the clock of the event loop.
         has_reached_server: Whether the socket was opened, even if the login then failed.
     """
 
-    def __init__(self, make: MakeConnection, timeout_s: float) -> None:
-        self.timeout_s = timeout_s
+    def __init__(self, make: MakeConnection, timeout_s: float, address: Address | None) -> None:
+        self.timeout_s, self.address = timeout_s, address
+        self.on_demotion: Callable[[StoreConnection, ReplyError], None] | None = None
         self._redis = make(self._login_advanced)
         self._loop = asyncio.get_running_loop()
         # For each command: the step at which it is overdue, its reply unless that is ignored, and
@@ -140,6 +144,13 @@ class StoreConnection(Commands, asyncio.Protocol):
             self._receive_reply(None)
             self.data_received(b"")  # the library may have read more than its own replies
 
+    @property
+    def has_found_replica(self) -> bool:
+        """True if the server said at the login that it is a replica, outside a Redis Cluster."""
+        greeting = self._redis.greeting
+        is_replica = greeting.get(b"role") in (b"replica", b"slave")
+        return is_replica and greeting.get(b"mode") != b"cluster"
+
     def _login_advanced(self) -> None:
         self.has_reached_server, self._progress_step = True, self._step
 
@@ -159,7 +170,7 @@ class StoreConnection(Commands, asyncio.Protocol):
 
     async def aclose(self) -> None:
         """Close the connection; commands without a reply fail."""
-        self.lose(ConnectionAbortedError("the connection was closed"))
+        self.lose(ClosedError("the connection was closed"))
         await asyncio.sleep(0)  # the event loop closes the socket in its next iteration
         if self._connecting is not None and not self._connecting.done():
             await asyncio.wait([self._connecting])
@@ -262,6 +273,8 @@ class StoreConnection(Commands, asyncio.Protocol):
             return
         _, future, decodes = self._pending.popleft()
         self._progress_step = self._step
+        if isinstance(reply, ReplyError) and reply.is_from_replica and self.on_demotion:
+            self.on_demotion(self, reply)
         if future is None or future.done():
             return  # nobody waits for it
         if isinstance(reply, ReplyError):

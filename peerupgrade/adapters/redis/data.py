@@ -152,13 +152,18 @@ class RedisData:
         """
         if isinstance(request, Import):
             async with self._copier.use("copy records") as connection:
-                return await self._import(connection.binary, request)
+                reply = await self._import(connection.binary, request)
+                await self._copier.confirm(connection)
+                return reply
         is_page = isinstance(request, (Scan, Convert)) or (
             isinstance(request, Fetch) and len(request.keys) > _FIRST_PAGE
         )
         client = self._pages if is_page else self._small
         async with client.use(type(request).__name__.lower()) as connection:
-            return await self._ask(connection.binary, request)
+            reply = await self._ask(connection.binary, request)
+            if not isinstance(request, Fetch | Scan):
+                await client.confirm(connection)
+            return reply
 
     async def _ask(
         self, connection: Commands, request: Write | Fetch | Scan | Remove | Convert

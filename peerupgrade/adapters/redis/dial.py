@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import cache, partial
+from importlib import import_module
 
 from packaging.version import Version
 
 from peerupgrade.adapters.redis.connection import MakeConnection, StoreConnection
-from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
+from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError, replaced_library
 from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.url import Address, StoreUrl
 from peerupgrade.base.reading import bounded
@@ -21,6 +23,7 @@ _HELLO_ATTEMPTS = 3
 _LISTEN_S = 0.05
 _TLS_ROUND_TRIPS = 3  # one for TCP, and up to two for TLS
 _OLDEST_REDIS_PY = "5.2.1"
+_CONNECTIONS = "redis.asyncio.connection"
 _INSTALL = (
     "an installation with --no-deps must name it:"
     f' pip install "redis>={_OLDEST_REDIS_PY},<9" "hiredis>=3.2,<4"'
@@ -32,21 +35,34 @@ def load_redis_py() -> None:
     """Import redis-py before a time limit is running.
 
     Raises:
-        ConfigError: It is missing or too old.
+        ConfigError: It is missing or too old, or the program has replaced it.
     """
     try:
         import hiredis  # noqa: F401 - redis-py would silently use another parser
-        import redis.asyncio
+
+        _check_redis_py()
+        import peerupgrade.adapters.redis.redis_py  # noqa: F401
     except ModuleNotFoundError as error:
         raise ConfigError(
             f"a connection to the store needs the package {error.name}, which is not installed",
             hint=_INSTALL,
         ) from error
-    if Version(redis.__version__) < Version(_OLDEST_REDIS_PY):
+    except (AttributeError, ImportError, TypeError) as error:  # a mock lacks what the library has
+        raise replaced_library() from error
+
+
+def _check_redis_py() -> None:
+    for name in ("redis", "redis.asyncio", _CONNECTIONS):
+        if getattr(import_module(name).__spec__, "name", None) != name:
+            raise replaced_library()
+    if Version(version := sys.modules["redis"].__version__) < Version(_OLDEST_REDIS_PY):
         raise ConfigError(
-            f"a connection to the store needs a newer package redis than {redis.__version__}",
-            hint=_INSTALL,
+            f"a connection to the store needs a newer package redis than {version}", hint=_INSTALL
         )
+    for name in ("AbstractConnection", "Connection", "SSLConnection", "UnixDomainSocketConnection"):
+        kind = getattr(sys.modules[_CONNECTIONS], name)
+        if not isinstance(kind, type) or kind.__module__ != _CONNECTIONS:
+            raise replaced_library()
 
 
 async def dial(
@@ -62,9 +78,8 @@ async def dial(
         OSError, ProtocolError: No connection could be made.
     """
     connect = partial(_open, url, address, names, timeout_s)
-    login = {"username": url.username, "password": url.password} if url.password else {}
     try:
-        return await connect(protocol=3, db=url.db, **login)
+        return await connect(protocol=3, db=url.db, login=url)
     except ConnectionResetError as error:
         # A server that dies just after its answer to PING looks like a proxy without HELLO, but
         # only once. The verdict ends a starting node, so the same must happen several times.
@@ -105,7 +120,7 @@ async def _open(
 ) -> StoreConnection:
     errors = []
     for make in await _routes(url, address, names):
-        connection = StoreConnection(partial(make, **options), timeout_s)
+        connection = StoreConnection(partial(make, **options), timeout_s, address)
         try:
             await connection.open(_TLS_ROUND_TRIPS if url.tls else 1)
         except OSError as error:

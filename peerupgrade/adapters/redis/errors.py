@@ -12,9 +12,8 @@ from dataclasses import dataclass, replace
 from peerupgrade.adapters.redis.url import StoreUrl
 from peerupgrade.errors import ConfigError, PeerUpgradeError, ServerRefusesError, UnavailableError
 
-_ELSEWHERE = re.compile(
-    r"\b(READONLY|MASTERDOWN|NOREPLICAS|CLUSTERDOWN|MOVED)\b|WAIT cannot be used with replica"
-)
+_REPLICA = re.compile(r"\b(READONLY|MASTERDOWN)\b|WAIT cannot be used with replica")
+_ELSEWHERE = re.compile(rf"{_REPLICA.pattern}|\b(NOREPLICAS|CLUSTERDOWN|MOVED)\b")
 # Older servers put the code of a command that failed in a script into the middle of the text.
 _CODES = re.compile(r"(?:^-?|: -)([A-Z]+)\b")
 _LACKS_COMMAND = re.compile(
@@ -38,6 +37,11 @@ class ReplyError(Exception):
         return _ELSEWHERE.search(str(self)) is not None
 
     @property
+    def is_from_replica(self) -> bool:
+        """True if the error shows that the server is not a primary."""
+        return _REPLICA.search(str(self)) is not None
+
+    @property
     def lacks_command(self) -> bool:
         """True if the server does not have the command, or does not let this user run it."""
         # A server that is full or cannot save uses the same words for a passing refusal.
@@ -55,6 +59,10 @@ class MovingError(ServerRefusesError):
 
     Nothing was done, so the request can be repeated.
     """
+
+
+class ClosedError(ConnectionAbortedError):
+    """This process has closed the connection, which says nothing about the server."""
 
 
 class ProtocolError(Exception):
@@ -184,11 +192,6 @@ _BY_TEXT: Mapping[str, _Meaning] = {
         "use a Redis or Valkey server; some compatible ones cannot be the store",
     ),
     "invalid password": _PASSWORD,
-    "without any password configured": _Meaning(
-        ConfigError,
-        "has no password, but the URL gives one",
-        "remove the password from the URL, or set one on the server",
-    ),
     "db index is out of range": _Meaning(
         ConfigError, "has no database of that number", "correct the database in the URL"
     ),
@@ -256,6 +259,14 @@ _BY_CAUSE: tuple[tuple[type[BaseException], _Meaning], ...] = (
     ),
     (TimeoutError, _SLOW),
     (
+        ClosedError,
+        _Meaning(
+            UnavailableError,
+            "is not connected, because this node has closed the connection",
+            "try again, unless the node has stopped",
+        ),
+    ),
+    (
         ProtocolError,
         _Meaning(
             UnavailableError,
@@ -270,6 +281,15 @@ _EXPIRED_CODE = 10
 _CLOSED = _Meaning(
     UnavailableError, "closed the connection", "check whether the server runs, then try again"
 )
+
+
+def replaced_library() -> ConfigError:
+    """Return the error for a program, usually a test, that has put a mock in place of redis-py."""
+    return ConfigError(
+        "the node cannot connect to its store, because this program has replaced the module redis"
+        " or its connection class",
+        hint="in tests, give the node the setting standalone, or mock only your own client",
+    )
 
 
 @contextlib.contextmanager

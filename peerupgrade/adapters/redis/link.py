@@ -18,6 +18,7 @@ from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.dial import dial, load_redis_py
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.host_names import HostNames
+from peerupgrade.adapters.redis.neighbours import Neighbours
 from peerupgrade.adapters.redis.sentinels import Sentinels
 from peerupgrade.adapters.redis.url import Address, StoreUrl, parse_store_url
 from peerupgrade.base.boundary import boundary
@@ -41,7 +42,7 @@ class Access:
         load_redis_py()
         self.read_url, self._failure = read_url, ""
         self._set(url)
-        self.names = HostNames()
+        self.names, self.neighbours = HostNames(), Neighbours()
         self.sentinels = Sentinels(lambda: self.url, self.names)
 
     def _set(self, url: StoreUrl) -> None:
@@ -104,11 +105,15 @@ class RedisLink:
         """URL of the store."""
         return self.access.url
 
-    async def connect(self, *, timeout_s: float | None = None) -> StoreConnection:
+    async def connect(
+        self, *, timeout_s: float | None = None, is_lasting: bool = False
+    ) -> StoreConnection:
         """Open a new connection to the primary server.
 
         Args:
             timeout_s: The limit for each round trip. The default is that of the link.
+            is_lasting: Whether the connection is kept for later requests. It then never leads to
+                a replica, and is closed when another one shows that the primary has changed.
 
         Raises:
             UnavailableError: No server can be used now.
@@ -116,11 +121,18 @@ class RedisLink:
         """
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         try:
-            return await self._connect(limit_s)
+            connection = await self._connect(limit_s)
         except ConfigError:
             if not self.access.renew():
                 raise
-            return await self._connect(limit_s)
+            connection = await self._connect(limit_s)
+        if is_lasting:
+            with redis_errors(self.url, "connect"):
+                if connection.has_found_replica:
+                    await connection.aclose()
+                    raise ReplyError("READONLY this is a replica")
+                self.access.neighbours.add(connection)
+        return connection
 
     async def _connect(self, timeout_s: float) -> StoreConnection:
         url = self.url

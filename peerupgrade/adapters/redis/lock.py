@@ -30,6 +30,7 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.preflight import ServerFacts, preflight, silent_losses
 from peerupgrade.adapters.redis.scripts import Script
+from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.adapters.time_limits import listening_for
 from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.locks import (
@@ -40,7 +41,7 @@ from peerupgrade.core.messages.locks import (
     ReleaseLock,
 )
 from peerupgrade.core.messages.replies import Failed
-from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.errors import PeerUpgradeError, ServerRefusesError
 
 _log = logging.getLogger(__name__)
 
@@ -78,12 +79,22 @@ class RedisLockServer:
         ttl_s: The duration of the lock, which must be the same on every node.
         is_store: Whether the server is also the store, which broadcasts the master's signs of life
             and the release of the lock.
+        refusals: The log of the server's refusals, if other requests of the node share it.
 
     Attributes:
         failure: Why the last request was not answered in time; None if it was.
     """
 
-    def __init__(self, link: RedisLink, cluster: str, *, ttl_s: float, is_store: bool) -> None:
+    def __init__(
+        self,
+        link: RedisLink,
+        cluster: str,
+        *,
+        ttl_s: float,
+        is_store: bool,
+        refusals: RefusalLog | None = None,
+    ) -> None:
+        self._refusals = refusals or RefusalLog("A lock server")
         self._link = link
         self._keys = Keys(cluster)
         self._channel = self._keys.targets(link.url.db)[0] if is_store else ""
@@ -105,6 +116,9 @@ class RedisLockServer:
         try:
             async with listening_for(self._timeout_s):
                 reply = await self._call(request)
+        except ServerRefusesError as error:
+            self.failure = Failed.from_error(error)
+            self._refusals.refused(type(request), self.failure)
         except PeerUpgradeError as error:
             self._set_failure(Failed.from_error(error))
         except TimeoutError:
@@ -116,6 +130,8 @@ class RedisLockServer:
                 _log.info("The lock server %s answers again.", self._link.url)
             self.failure, self._logged = None, set()
             self._note_duration(self._now_s() - began_s)
+            if reply.granted:  # only then has it written something
+                self._refusals.succeeded(type(request))
             return reply
         return LockReply(False, answered=False)
 
@@ -140,8 +156,9 @@ class RedisLockServer:
             voter = await asyncio.shield(connected)
         try:
             return await self._ask(voter, request)
-        except PeerUpgradeError:
+        except PeerUpgradeError as error:
             if self._voter is connected:
+                voter.connection.lose(error)  # so that other calls on it name the same cause
                 self._drop()
             raise
 
@@ -166,7 +183,7 @@ class RedisLockServer:
         return has_failed or voter.result().connection.lost.done()
 
     async def _connect(self) -> _Voter:
-        connection = await self._link.connect()
+        connection = await self._link.connect(is_lasting=True)
         try:
             with redis_errors(self._link.url, "examine the lock server"):
                 facts = await preflight(connection)

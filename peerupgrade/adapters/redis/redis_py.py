@@ -36,12 +36,19 @@ from typing import Any, ClassVar, cast
 
 from hiredis import PushNotification
 from redis import exceptions
-from redis.asyncio import Connection, SSLConnection, UnixDomainSocketConnection
-from redis.asyncio.connection import AbstractConnection, DefaultParser
+from redis.asyncio.connection import (
+    AbstractConnection,
+    Connection,
+    DefaultParser,
+    SSLConnection,
+    UnixDomainSocketConnection,
+)
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
+from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError, replaced_library
+from peerupgrade.adapters.redis.url import StoreUrl
+from peerupgrade.errors import ConfigError
 
 _DEAD_PEER_S = 3
 # With these, the kernel detects a vanished peer in seconds, instead of minutes or hours.
@@ -92,20 +99,36 @@ class RedisPyConnection(AbstractConnection):
     """A connection of redis-py without retries and time limits, which can be aborted.
 
     `on_wait` is called whenever the login waits for the server. Other options are the library's.
+    The credentials come as the URL `login`, which hides them when error reports show variables.
+
+    Attributes:
+        greeting: What the server has said about itself at the login.
     """
 
-    def __init__(self, on_wait: Callable[[], None], **options: Any) -> None:
+    def __init__(
+        self, on_wait: Callable[[], None], *, login: StoreUrl | None = None, **options: Any
+    ) -> None:
+        self.greeting: Mapping[bytes, Any] = {}
         options |= {**_POLICY, "parser_class": partial(_Parser, on_wait)}
         if _HAS_DRIVER_INFO:  # or each connection would read the library's version from the disk
             options["driver_info"] = None
         super().__init__(**options)
         # Telling the server the library's name would cost every start a round trip.
         self.lib_name = self.lib_version = self.driver_info = None
+        if login is not None and login.password:
+            self.username, self.password = login.username, login.password
+
+    async def read_response(self, *args: Any, **kwargs: Any) -> Any:
+        """Read a reply of the login, and keep that to HELLO, which older releases drop."""
+        reply = await super().read_response(*args, **kwargs)
+        if isinstance(reply, dict):
+            self.greeting = reply
+        return reply
 
     def hand_over(self, protocol: asyncio.Protocol) -> asyncio.WriteTransport:
         """Give everything that arrives from now on to `protocol`, and return the socket."""
-        assert self._reader is not None
-        assert self._writer is not None
+        if self._reader is None or self._writer is None:
+            raise replaced_library()
         if self._reader.at_eof() or self._writer.is_closing():
             raise exceptions.ConnectionError("the server hung up after the login")
         self._writer.transport.set_protocol(protocol)
@@ -142,14 +165,19 @@ class RedisPyConnection(AbstractConnection):
 
     @staticmethod
     def cause_of(error: Exception) -> Exception:
-        """Return the `ReplyError`, `OSError` or `ProtocolError` behind an error of the library."""
+        """Return the `ReplyError`, `OSError` or `ProtocolError` behind an error of the library.
+
+        The result holds nothing of the command, which may have been a login with its password.
+        """
         match error:
+            case ConfigError():
+                return error
             case exceptions.ResponseError():
-                return ReplyError(str(error))
+                return ReplyError(str(error).partition(", with args beginning with")[0])
             case exceptions.TimeoutError():
                 return TimeoutError(str(error))
             case exceptions.ConnectionError(__context__=OSError() as cause):
-                return cause
+                return cause.with_traceback(None)
             # Older releases wrap the errors of a login on a Unix socket once more.
             case exceptions.ConnectionError(__cause__=Exception() as inner):
                 return RedisPyConnection.cause_of(inner)

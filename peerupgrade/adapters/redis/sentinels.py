@@ -3,28 +3,38 @@
 Theory of operation: a failover first selects a replica, then promotes it, and demotes the old
 primary seconds later. What is written there after the promotion is lost. So connections to a
 primary are closed as soon as a Sentinel has selected another, and it gets no new ones.
+
+A Sentinel announces the selection to its subscribers. One that refuses the subscription is asked
+after every write instead, and the write counts only if no replica had been selected by then. It is
+also asked once a second, for the connections that only read.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import replace
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
-from peerupgrade.adapters.redis.connection import StoreConnection
+from peerupgrade.adapters.redis.connection import Receive, StoreConnection
 from peerupgrade.adapters.redis.dial import dial
-from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError
+from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, ReplyError, explained
 from peerupgrade.adapters.redis.host_names import HostNames
 from peerupgrade.adapters.redis.url import Address, StoreUrl, host_port
-from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.errors import ConfigError, PeerUpgradeError, UnavailableError
+
+_log = logging.getLogger("peerupgrade")
 
 _NEWS = ("+selected-slave", "+promoted-slave", "+switch-master")
 _LEAVING = ("send_slaveof_noone", "wait_promotion")  # a replica was selected, and is promoted next
 _LATE_S = 0.2  # after a majority has answered, which may not know of a failover yet
 _RETRY_S = 2.0
+_POLL_S = 1.0
+_UNKNOWN_SERVICE = "No such master"
+_NAME_HINT = "use the name from their 'sentinel monitor SERVICE ...'"
 _WRONG_PASSWORD = ("NOAUTH", "WRONGPASS")
 
 
@@ -50,6 +60,10 @@ class Sentinels:
     def __init__(self, url_of: Callable[[], StoreUrl], names: HostNames) -> None:
         self._url_of, self._names = url_of, names
         self._connections = WeakKeyDictionary[StoreConnection, _Primary]()
+        self._unsubscribed = set[StoreConnection]()  # to the Sentinels that must be asked
+        self._asking = asyncio.Lock()
+        self._asked = self._answered = 0  # the numbers of the last rounds of such questions
+        self._has_named_permission = False
 
     async def connect(self, timeout_s: float) -> StoreConnection:
         """Open a connection to the primary that the Sentinels name.
@@ -109,21 +123,101 @@ class Sentinels:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _follow(self, address: Address, timeout_s: float) -> None:
-        changed = asyncio.Event()
+        loop, has_warned = asyncio.get_running_loop(), False
         while True:
-            with suppress(*CONNECTION_ERRORS):
+            began_s = loop.time()
+            try:
                 async with aclosing(await self._open(address, timeout_s)) as connection:
-                    connection.lost.add_done_callback(lambda _: changed.set())
-                    await connection.subscribe(_NEWS, lambda _: changed.set())
-                    while not connection.lost.done():
-                        changed.clear()
-                        self._learn(await self._ask(connection))
-                        await changed.wait()
-            await asyncio.sleep(_RETRY_S)
+                    await self._ask(connection)  # it may not know the service
+                    has_warned = False
+                    with suppress(OSError):  # the next attempt shows whether it is down
+                        await self._watch(connection)
+            except CONNECTION_ERRORS as error:
+                if not has_warned:
+                    _log.warning("%s", self._unusable(address, error))
+                has_warned = True
+            await asyncio.sleep(began_s + _RETRY_S - loop.time())
+
+    async def _watch(self, connection: StoreConnection) -> None:
+        """Learn of each failover that one Sentinel knows, until the connection to it is lost."""
+        changed = asyncio.Event()
+        connection.lost.add_done_callback(lambda _: changed.set())
+        lack = await self._subscribe(connection, lambda _: changed.set())
+        if lack is not None:
+            self._unsubscribed.add(connection)
+            if not self._has_named_permission:
+                _log.warning("%s", lack)
+            self._has_named_permission = True
+        try:
+            while not connection.lost.done():
+                changed.clear()
+                self._learn(await self._ask(connection))
+                await (asyncio.wait([connection.lost], timeout=_POLL_S) if lack else changed.wait())
+        finally:
+            self._unsubscribed.discard(connection)
+
+    async def _subscribe(self, connection: StoreConnection, receive: Receive) -> ConfigError | None:
+        """Subscribe to the failovers of a Sentinel; if it refuses, return what the user lacks."""
+        try:
+            await connection.subscribe(_NEWS, receive)
+        except ReplyError:
+            assert connection.address is not None
+            channels = " ".join(f"'&{channel}'" for channel in _NEWS)
+            return ConfigError(
+                f"the Sentinel at {host_port(connection.address)} gives this user no permission to"
+                " subscribe, so it is asked after every write, which makes writes slower",
+                hint=f"allow it on each Sentinel: ACL SETUSER NAME +subscribe {channels}",
+            )
+        return None
+
+    async def confirm(self, connection: StoreConnection) -> None:
+        """Ask the Sentinels that announce nothing whether a write on `connection` will last.
+
+        Raises:
+            OSError: Its server is being replaced, or the connection is lost for another reason.
+        """
+        if not self._unsubscribed:
+            return
+        before = self._asked
+        async with self._asking:
+            if self._answered <= before:  # otherwise a question that began after the write will do
+                self._asked += 1
+                questions = map(self._ask, tuple(self._unsubscribed))
+                for answer in await asyncio.gather(*questions, return_exceptions=True):
+                    if isinstance(answer, _Primary):  # `_follow` reports a Sentinel that fails
+                        self._learn(answer)
+                self._answered = self._asked
+        if connection.lost.done():
+            raise connection.lost.result()
+
+    async def flaws(self, timeout_s: float) -> list[PeerUpgradeError]:
+        """Return what keeps a node from hearing of the failovers of each Sentinel."""
+
+        async def flaw_of(address: Address) -> PeerUpgradeError | None:
+            try:
+                async with aclosing(await self._open(address, timeout_s)) as connection:
+                    await self._ask(connection)
+                    return await self._subscribe(connection, lambda _: None)
+            except CONNECTION_ERRORS as error:
+                return self._unusable(address, error)
+
+        return list(filter(None, await asyncio.gather(*map(flaw_of, self._url_of().hosts))))
+
+    def _unusable(self, address: Address, error: Exception) -> PeerUpgradeError:
+        url = self._url_of()
+        if _UNKNOWN_SERVICE in str(error):
+            return ConfigError(
+                f"the Sentinel at {host_port(address)} does not watch a service {url.service!r}",
+                hint=_NAME_HINT,
+            )
+        return explained(error, replace(url, hosts=(address,)), "follow a Sentinel's failovers")
 
     def _learn(self, primary: _Primary) -> None:
         for connection, known in tuple(self._connections.items()):
-            if primary.address == known.address and primary.is_leaving:
+            # During a promotion, the address may already be the new one.
+            if primary.is_leaving and (
+                primary.address == known.address or primary.epoch >= known.epoch
+            ):
                 text = f"the Sentinels are replacing {host_port(known.address)}"
                 connection.lose(ConnectionResetError(text))
             elif primary.address != known.address and primary.epoch > known.epoch:
@@ -163,11 +257,11 @@ class Sentinels:
         if answers:
             return max(answers)
         for error in errors:
-            if "No such master" in str(error):
+            if _UNKNOWN_SERVICE in str(error):
                 raise ConfigError(
                     f"cannot connect: the Sentinels of {url} do not watch a service "
                     f"{url.service!r}",
-                    hint="use the name from their 'sentinel monitor SERVICE ...'",
+                    hint=_NAME_HINT,
                 ) from error
         raise errors[0]
 
@@ -195,18 +289,16 @@ class Sentinels:
     async def _open(self, address: Address, timeout_s: float) -> StoreConnection:
         """Connect to a Sentinel, which may have a password of its own, that of the store, or none.
 
-        A Sentinel without a password refuses every password, so the possibilities are tried in
-        turn.
+        The possibilities are tried in turn, so that the store's password goes only to a Sentinel
+        that asks for one.
         """
         url = self._url_of()
-        known = [("", "")]
+        own = replace(url, db=0)
+        logins = [replace(own, username="", password=""), own, replace(own, username="")]
         if url.sentinel_password:
-            known = [(url.sentinel_username, url.sentinel_password)]
-        elif url.password:
-            known += dict.fromkeys([(url.username, url.password), ("", url.password)])
+            logins = [replace(own, username=url.sentinel_username, password=url.sentinel_password)]
         refusal: ReplyError | None = None
-        for username, password in known:
-            login = replace(url, username=username, password=password, db=0)
+        for login in dict.fromkeys(logins):
             try:
                 return await dial(login, address, self._names, timeout_s)
             except ReplyError as error:

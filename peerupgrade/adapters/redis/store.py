@@ -382,6 +382,8 @@ class RedisStore:
                 raise DataError("an older release has stored the cluster", hint="start a node")
             await convert_first_format(connection, keys)
             answer = await self.receipts.run(connection, script, names, *args, writes=writes)
+        if writes:
+            await self.client.confirm(connection)
         return answer, known
 
     def _read(self, raw: Sequence[Any], known: ClusterRecord | None) -> Reply:

@@ -18,6 +18,7 @@ from random import SystemRandom
 from typing import Any
 
 from peerupgrade.adapters.ports import Bus, Clock, Disk, LockServer, Store, Transport
+from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.core.explain.rollout_timeline import StepTimes
@@ -57,7 +58,7 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.packets import Packet
 from peerupgrade.core.messages.replies import Failed, Reply
-from peerupgrade.core.messages.requests import ReadRecord, ReadSnapshot, Request
+from peerupgrade.core.messages.requests import ControlRead, Request
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.node import NodeCore
@@ -88,6 +89,7 @@ class Ports:
         is_store_intact: Whether the nodes run the store themselves, and it was last shut down
             cleanly, so that it has lost no writes.
         store_place: The location of the store, without secrets.
+        refusals: Logs that the store refuses writes, also for its lock.
     """
 
     store: Store
@@ -101,6 +103,7 @@ class Ports:
     is_new_cluster: bool = False
     store_place: str = ""
     is_store_intact: bool = False
+    refusals: RefusalLog = field(default_factory=RefusalLog)
 
 
 class Driver:
@@ -270,7 +273,7 @@ class Driver:
         self.feed(StoreReplied(call.requester, call.call, reply, asked_s))
 
     def _note_refusal(self, request: Request, reply: Reply) -> None:
-        """Log that the store refuses writes, without repeating the same refusal.
+        """Remember and log that the store refuses writes.
 
         The refusal is forgotten once the store accepts a write. A successful read does not count,
         because a store that refuses writes still answers reads.
@@ -278,8 +281,10 @@ class Driver:
         if isinstance(reply, Failed):
             if reply.refused and reply != self.store_refusal:
                 self.store_refusal = reply
-                log.warning("The store refuses writes: %s", reply)
-        elif not isinstance(request, ReadRecord | ReadSnapshot):
+                self._ports.refusals.refused(type(request), reply)
+            return
+        self._ports.refusals.succeeded(type(request))
+        if not isinstance(request, ControlRead):
             self.store_refusal = None
 
     async def _call_lock(self, call: CallLock) -> None:

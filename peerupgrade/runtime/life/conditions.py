@@ -69,7 +69,7 @@ class NodeConditions:
         self._driver = driver
         self._waiters = waiters
         self.is_stopping = False
-        self._trouble = ""
+        self._troubles = set[str]()  # that were logged since the node last operated
         self._notice = WaitNotice(core, settings.cluster)
 
     async def wait_operating(self, timeout_s: float | None, *, patient: bool) -> None:
@@ -219,9 +219,13 @@ class NodeConditions:
                     trouble += f"; or return to this release, if that is still safe: {command}"
             elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
                 trouble = f"serves without its store: {membership.store_failure}"
-        if trouble and trouble != self._trouble and not self.is_stopping:
+        # The failure of a store names the request, and a full store answers some requests.
+        kind = trouble.partition(":")[0] if membership.store_failure else trouble
+        if membership.operating is not None:
+            self._troubles.clear()
+        elif trouble and kind not in self._troubles and not self.is_stopping:
+            self._troubles.add(kind)
             _log.warning("%s %s", config.id, trouble)
-        self._trouble = trouble
         self._log_advice()
         if membership.operating is None and config.joins and not (trouble or self.is_stopping):
             self._notice.check(self._ports.clock.now_s())

@@ -54,6 +54,9 @@ async def examine(
     is_usable = all(finding.level != "error" for finding in findings)
     for number, link in enumerate(links[1:], 1):
         findings += await _check_server(f"lock server {number}", link, keys)
+    if links[0].url.kind == "sentinel":
+        flaws = await links[0].access.sentinels.flaws(links[0].timeout_s)
+        findings += [Finding("warning", "Sentinel", flaw.message, flaw.hint) for flaw in flaws]
     for link in links:
         findings += await _check_distance(link, keys, lock_ttl_s)
     if not is_usable:

@@ -25,6 +25,7 @@ from peerupgrade.adapters.redis.partitions import PartitionedStore
 from peerupgrade.adapters.redis.servers import Servers
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import StoreUrl, parse_store_url
+from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.api.listener import check_listen
 from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.replies import View
@@ -299,8 +300,13 @@ async def open_ports(
         if not settings.store and "://" in before and before != place_of(settings.moved_from):
             # An embedded store may have an old copy of the cluster, from before it moved.
             raise other_store_error(settings.name, before, "")
-        store_url = settings.store or await stack.enter_async_context(_embedded_store(settings))
-        access = Access(parse_store_url(store_url), read_store)
+        # The text of the URL stays out of the variables, which error reports may show.
+        access = Access(
+            parse_store_url(
+                settings.store or await stack.enter_async_context(_embedded_store(settings))
+            ),
+            read_store,
+        )
         links = store_links(settings, access, timeout_s)
         timeout_s = links[0].timeout_s
         for link in links:
@@ -325,10 +331,14 @@ async def open_ports(
         servers.own = own.client
         store = PartitionedStore(own, settings.cluster, connect)
         stack.push_async_callback(store.aclose)
-        locks = []
+        locks, refusals = [], RefusalLog()
         for number, link in enumerate(links):
             lock = RedisLockServer(
-                link, settings.cluster, ttl_s=settings.lock_ttl_s, is_store=number == 0
+                link,
+                settings.cluster,
+                ttl_s=settings.lock_ttl_s,
+                is_store=number == 0,
+                refusals=None if number else refusals,
             )
             stack.push_async_callback(lock.aclose)
             locks.append(lock)
@@ -359,5 +369,6 @@ async def open_ports(
             is_new_cluster=is_new_cluster,
             store_place=place,
             is_store_intact=not settings.store and _is_embedded_store_intact(settings),
+            refusals=refusals,
         )
         yield ports, links
