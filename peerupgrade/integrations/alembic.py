@@ -90,7 +90,7 @@ class Schema:
                     str(version), name=database.hook_name(CONTRACT), last=True
                 )
                 register(database.hook(database.contract, contractions))
-        internals_of(node).before_join.append(database.fill_columns)
+        internals_of(node).before_join.append(database.prepare_to_join)
         internals_of(node).application.switches.on_acting(database.switch, is_internal=True)
         internals_of(node).application.databases.append(database)
         internals_of(node).process.lifetime.registered()

@@ -10,4 +10,5 @@ models                        what the ORM maps
 backfills, backfill_record    what the nodes fill
 contractions, old_columns     what the nodes remove
 database, contractor, ahead   when a node does that work
+mere_command                  which processes apply no revision
 """

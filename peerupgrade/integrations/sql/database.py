@@ -1,8 +1,11 @@
 """When a node works on its database: at its start, in the hooks of a raise, and to catch up.
 
 At each of these moments, the node reads what the database still needs, and does the part that is
-allowed. So it does not matter which hooks the store remembers. A start applies no revision, because
-any command that imports the application may start a node, even one that has just downgraded.
+allowed. So it does not matter which hooks the store remembers.
+
+A server applies the expansions that it needs before it serves, and waits if it cannot. It does not
+apply them again while it runs, because that would undo an operator's downgrade. An observer and a
+mere command (`mere_command.py`) apply no revision at all.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
+from math import inf
 from typing import TypeVar
 
 import sqlalchemy as sa
@@ -39,7 +43,8 @@ from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.history import History, Revision, State
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
 from peerupgrade.integrations.sql.ledger import COMPLETE, Filling, Ledger, Note
-from peerupgrade.integrations.sql.lock import exclusive
+from peerupgrade.integrations.sql.lock import OF_NODE, exclusive
+from peerupgrade.integrations.sql.mere_command import is_mere_command
 from peerupgrade.integrations.sql.privileges import denial, explaining_denials
 from peerupgrade.runtime.collections.latency import LatencyMeter
 from peerupgrade.runtime.node import Node, internals_of
@@ -51,7 +56,12 @@ _T = TypeVar("_T")
 
 _ANSWER_S = 10.0
 _ATTEMPTS = 5
+_POLL_S, _RETRY_MAX_S = 1.0, 30.0
 _FILLING = "Filling new columns before this release serves."
+_WAITING = (
+    "%s: It does not serve yet, because it cannot apply the revision %s (%s). It keeps trying, and"
+    " also goes on once `alembic upgrade head` has succeeded."
+)
 
 
 class SqlDatabase:
@@ -64,6 +74,9 @@ class SqlDatabase:
         self.backfills: list[Registered] = []
         self.latency = LatencyMeter()
         self._prepared: tuple[object, Version | None] = (None, None)  # a lifetime and its version
+        self._judged: object = None  # the lifetime for which `_is_command` holds
+        self._is_command = False
+        self._is_unchecked = False  # the database was down when the node began to serve
 
     @property
     def fingerprint(self) -> str:
@@ -97,14 +110,29 @@ class SqlDatabase:
 
     # --- before the program uses a version --------------------------------------------------------
 
-    async def fill_columns(self) -> None:
-        """Fill replaced columns before the node joins, for a program that awaits only `start`."""
-        replacing = [one for one in self._history.revisions if one.footprint.uses_helpers]
-        if not replacing:
+    def _begin_lifetime(self) -> None:
+        lifetime = internals_of(self._node).process.lifetime
+        if self._judged is not lifetime:
+            self._judged, self._is_command = lifetime, is_mere_command()
+
+    @property
+    def _serves(self) -> bool:
+        """Whether this process applies the expansions that it needs, and waits for them."""
+        return not (self._is_command or self._node.settings.observer)
+
+    async def prepare_to_join(self) -> None:
+        """Provide the columns that the release needs at any acting version.
+
+        A node that has to wait for them is no member yet, so its bake time does not run. A program
+        that awaits only `start` gets them, too.
+        """
+        self._begin_lifetime()
+        if not self._needed(None):
             return
         with suppress(SQLAlchemyError, TimeoutError):  # `prepare` tries again, and reports it
             async with asyncio.timeout(_ANSWER_S):
                 state = await self._state()
+            state = await self._await_expansions(state, None)
             if work.unfilled(state.ledger, state.applied):
                 _log.warning(_FILLING)
                 await self._expand([], self._fence())
@@ -114,10 +142,12 @@ class SqlDatabase:
         if self._node.settings.standalone:
             await self._prepare_alone(acting)
             return
+        self._begin_lifetime()
         self._prepared = internals_of(self._node).process.lifetime, acting
-        if (state := await self._state_at_start()) is not None:
+        patience_s = (self._node.settings.start_timeout_s or inf) if self._serves else 0
+        if (state := await self._state_at_start(patience_s)) is not None:
             check_ahead(self._node, self._history, state, acting)
-            for wait in await self._provide(state, acting):
+            for wait in await self._provide(await self._await_expansions(state, acting), acting):
                 _log.error("%s: %s.", self._node.settings.name, wait.reason)
 
     async def switch(self, version: str, _previous: str | None) -> None:
@@ -126,32 +156,95 @@ class SqlDatabase:
         acting = self._node.scheme.parse(version)
         if self._prepared[0] is lifetime and self._prepared[1] != acting:
             if (state := await self._state_at_start()) is not None:
-                await self._provide(state, acting)
+                await self._provide(await self._apply_needed(state, acting), acting)
             self._prepared = lifetime, acting
 
-    async def _state_at_start(self) -> State | None:
-        """Read the state. A database that is down stops only a release that has no gate."""
-        try:
-            async with asyncio.timeout(_ANSWER_S):
-                return await self._state()
-        except (SQLAlchemyError, TimeoutError) as error:
-            problem = (
-                f"the database {self._engine.url.database} cannot be read ({self._brief(error)})"
-            )
-        if not self._node.settings.standalone and self._may_lack_columns():
-            hint = "start again when it can; this release may need columns that are not filled"
-            raise UnavailableError(problem, hint=hint)
-        _log.warning(
-            "%s: Its schema is not checked, because %s.", self._node.settings.name, problem
-        )
-        return None
+    async def _state_at_start(self, patience_s: float = 0) -> State | None:
+        """Read the state. A database that stays down stops only a release that has no gate."""
+        name, clock, told = self._node.settings.name, asyncio.get_running_loop().time, ""
+        until_s, database = clock() + patience_s, self._engine.url.database
+        while True:
+            try:
+                async with asyncio.timeout(_ANSWER_S):
+                    state = await self._state()
+            except (SQLAlchemyError, TimeoutError) as error:
+                problem = f"the database {database} cannot be read ({self._brief(error)})"
+            else:
+                self._is_unchecked = False
+                return state
+            is_late = clock() >= until_s
+            if self._node.settings.standalone or not self._may_lack_columns(is_late=is_late):
+                _log.warning("%s: Its schema is not checked, because %s.", name, problem)
+                self._is_unchecked = True
+                return None
+            if is_late:
+                hint = "start again when it can; this release may need columns that are not filled"
+                raise UnavailableError(problem, hint=hint)
+            if problem != told:
+                _log.warning("%s: It does not serve yet, because %s.", name, told := problem)
+            await self._pause()
 
-    def _may_lack_columns(self) -> bool:
-        """Return True unless a raise has shown that all columns without a gate are filled."""
+    async def _pause(self) -> None:
+        await asyncio.sleep(_POLL_S)
+        if not internals_of(self._node).process.is_running:
+            raise UnavailableError("the node was stopped while it waited for its database")
+
+    def _needed(self, acting: Version | None) -> list[Revision]:
+        """Return the expansions that no closed gate keeps this release from using."""
+        ungated = {one.version for one in self.backfills if one.is_ungated()}
+        return [
+            one
+            for one in self._history.revisions
+            if one.phase == EXPAND
+            if one.footprint.uses_helpers
+            or one.version in ungated
+            or (acting is not None and one.version <= acting)
+        ]
+
+    async def _apply_needed(self, state: State, acting: Version | None) -> State:
+        """In a server, apply the expansions that are needed and missing. Return the new state."""
+        if not self._serves or not (missing := list(filter(state.lacks, self._needed(acting)))):
+            return state
+        with explaining_denials(self._engine.url):
+            await in_thread(self._fence().create, self._engine)
+            await self._expand(missing, self._fence())
+        return await self._state()
+
+    async def _await_expansions(self, state: State, acting: Version | None) -> State:
+        """Repeat `_apply_needed` until it succeeds, or somebody else has applied the revisions."""
+        name, needed, told = self._node.settings.name, self._needed(acting), ""
+        clock, due_s, retry_s = asyncio.get_running_loop().time, -inf, _POLL_S
+        while self._serves and (missing := next(filter(state.lacks, needed), None)):
+            if due_s == -inf:
+                _log.warning("Applying the revision %s before this release serves.", missing.id)
+            if clock() >= due_s:
+                try:
+                    return await self._apply_needed(state, acting)
+                except Exception as error:  # noqa: BLE001 - a revision may raise anything
+                    if (reason := self._explained(error)) != told:
+                        _log.error(_WAITING, name, missing.id, told := reason)  # noqa: TRY400
+                # Each attempt may lock a table of the running release for a moment.
+                due_s, retry_s = clock() + retry_s, min(2 * retry_s, _RETRY_MAX_S)
+            await self._pause()
+            with suppress(SQLAlchemyError):
+                state = await self._state()
+        return state
+
+    def _explained(self, error: Exception) -> str:
+        whole = masked(str(error)) if isinstance(error, ConfigError) else self._brief(error)
+        return " ".join((f"{type(error).__name__}: {whole}", *getattr(error, "__notes__", ())))
+
+    def _may_lack_columns(self, *, is_late: bool) -> bool:
+        """Return True unless a raise has shown that all columns without a gate are filled.
+
+        A cluster that has formed at its version has shown nothing. But it may have served for
+        months, so it is trusted once the start has waited long enough.
+        """
         ungated = [one.version for one in self._history.revisions if one.footprint.uses_helpers]
         ungated += [backfill.version for backfill in self.backfills if backfill.before_serving]
         record = internals_of(self._node).membership.record
-        proven = record.acting if record is not None and record.raised_at_ms else None
+        has_risen = record is not None and record.raised_revision != record.floor_revision
+        proven = record.acting if record is not None and (has_risen or is_late) else None
         return any(proven is None or version > proven for version in ungated)
 
     async def _provide(self, state: State, acting: Version | None) -> list[Wait]:
@@ -180,13 +273,7 @@ class SqlDatabase:
         versions = {one.version for one in revisions} | {one.version for one in self.backfills}
         active = {version for version in versions if acting is not None and version <= acting}
         backfills = [one for one in self.backfills if one.version in active or one.is_ungated()]
-        used = active | {backfill.version for backfill in backfills}
-        missing = [
-            revision
-            for revision in filter(state.lacks, revisions)
-            if revision.phase == EXPAND
-            if revision.version in used or revision.footprint.uses_helpers
-        ]
+        missing = list(filter(state.lacks, self._needed(acting)))
         waits = [_lacking(revision.id) for revision in missing[:1]]
         if work.unfilled(state.ledger, state.applied):
             _log.warning(_FILLING)
@@ -253,6 +340,7 @@ class SqlDatabase:
 
         def expand(connection: sa.Connection) -> None:
             context = self._history.context(connection)
+            connection.info[OF_NODE] = True
             with exclusive(connection):
                 for revision in missing:
                     self._history.apply(connection, revision.id, fence)
@@ -303,6 +391,14 @@ class SqlDatabase:
     async def expand(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Apply the expansions of a version before the acting version rises to it."""
         fence = self._fence(hook.epoch)
+        if self._is_command:  # its node may be the only member, and so the master
+            state = await self._state()
+            if missing := [one.id for one in revisions if one.id not in state.applied]:
+                raise ConfigError(
+                    f"the master runs in a mere command, which does not apply the revision"
+                    f" {missing[0]}",
+                    hint="run `alembic upgrade head`, or end the command and start a server",
+                )
         for number, revision in enumerate(revisions, 1):
             if revision.footprint.uses_helpers:
                 await self._expand([revision], fence)
@@ -350,8 +446,11 @@ class SqlDatabase:
         if not self._history.revisions:
             return None
         with explaining_denials(self._engine.url):
-            state = await self._state()
-            lacks = await self._provide(state, internals_of(self._node).membership.operating)
+            state, acting = await self._state(), internals_of(self._node).membership.operating
+            if self._is_unchecked:
+                state = await self._apply_needed(state, acting)
+                self._is_unchecked = False
+            lacks = await self._provide(state, acting)
             waits = lacks + [
                 await self._catch_up_on(revision, state, limits)
                 for revision in filter(state.owes, self._history.revisions)

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
+OF_NODE = "peerupgrade_node"  # marks a node's connection, in `Connection.info`
 # Earlier releases lock the same two keys.
 _OF_COMMAND = "hashtext('peerupgrade_next_command')"
 _OF_TRANSACTION = "hashtext('peerupgrade_revisions')"
@@ -37,6 +38,14 @@ _LOCK = f"SELECT pg_advisory_xact_lock({_OF_TRANSACTION})"
 _IDLE = "SET LOCAL idle_in_transaction_session_timeout = "
 # For each connection, a reference to the transaction that has the lock of its previous command.
 _HOLDERS: WeakKeyDictionary[Connection, ref[Any]] = WeakKeyDictionary()
+
+
+def tell_wait(connection: Connection, what: str) -> None:
+    """Log a wait for a lock. Alembic's log is usually silent in a server, so a node warns."""
+    if connection.info.get(OF_NODE):
+        logging.getLogger("peerupgrade").warning("Waiting for %s.", what)
+    else:
+        log.info("Waiting for %s", what)
 
 
 @contextmanager
@@ -78,7 +87,7 @@ def _wait_until_next(connection: Connection, stack: ExitStack) -> Any:
             return second
         second.rollback()
         if not has_waited:
-            log.info("Waiting for another command that changes the database")
+            tell_wait(connection, "another command that changes the database")
             has_waited = True
         cursor.execute("SELECT pg_sleep(0.2)")  # unlike time.sleep, it blocks no event loop
         second.rollback()

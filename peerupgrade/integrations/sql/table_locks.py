@@ -16,7 +16,6 @@ Merely repeating would fail forever in two situations:
 
 from __future__ import annotations
 
-import logging
 import re
 import time
 from collections.abc import Callable
@@ -29,10 +28,9 @@ from weakref import WeakKeyDictionary
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
+from peerupgrade.integrations.sql.lock import tell_wait
 from peerupgrade.integrations.sql.sqlstates import LOCKED, sqlstate
 from peerupgrade.integrations.sql.transactions import is_autocommit, set_settings
-
-log = logging.getLogger("alembic.runtime.migration")
 
 _T = TypeVar("_T")
 
@@ -173,7 +171,7 @@ def repeating(
         finally:
             _ATTEMPTS.pop(connection, None)
         if number % 10 == 0:
-            log.info("Waiting for other transactions that use %s", what)
+            tell_wait(connection, f"other transactions that use {what}")
         attempt.run(f"SELECT pg_sleep({_PAUSE_S})")  # unlike time.sleep, it blocks no event loop
     if commits:
         attempt.run("COMMIT")

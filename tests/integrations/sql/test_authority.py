@@ -151,11 +151,13 @@ async def test_a_backfill_that_an_older_peerupgrade_has_run_is_not_repeated(shop
 
 
 @both
-async def test_a_replaced_column_is_filled_by_the_nodes_if_no_command_could(shop):
+@pytest.mark.parametrize("has_command", [False, True])
+async def test_a_replaced_column_is_filled_by_the_nodes_if_no_command_could(shop, has_command):
     await shop.start("old")
     shop.project.add("cents", CENTS, expand="cents")
-    shop.project.given["connect"] = shop.project.engine.begin
-    shop.project.upgrade()
+    if has_command:
+        shop.project.given["connect"] = shop.project.engine.begin
+        shop.project.upgrade()
     node, _ = await asyncio.gather(shop.start("a", "cents"), shop.start("b", "cents"))
     assert shop.project.sql("SELECT euros, cents FROM account") == [(7, 700)]
     assert "euros" in await shop.columns_after(2 * BAKE_S)
@@ -278,10 +280,12 @@ async def test_a_standalone_node_contracts_only_its_own_database(shop, has_clust
         assert shop.project.sql("SELECT * FROM account") == [expected]
 
 
-async def test_a_program_that_never_waits_for_its_admission(shop):
+@pytest.mark.parametrize("has_command", [False, True])
+async def test_a_program_that_never_waits_for_its_admission(shop, has_command):
     shop.project.add("cents", CENTS, expand="cents")
-    shop.project.given["connect"] = shop.project.engine.begin
-    shop.project.upgrade()
+    if has_command:
+        shop.project.given["connect"] = shop.project.engine.begin
+        shop.project.upgrade()
     node = Node(Settings(ephemeral=True, changes=["cents"], bake_s=5), connect=shop.cluster.connect)
     shop.release(node)
     await node.start()
@@ -376,7 +380,10 @@ async def test_a_backup_from_before_the_backfill_is_filled(shop):
 
 
 @pytest.mark.parametrize("is_active", [False, True])
-async def test_a_start_applies_no_revision_but_names_the_missing_one(shop, is_active, caplog):
+async def test_a_command_applies_no_revision_but_names_the_missing_one(
+    shop, is_active, caplog, monkeypatch
+):
+    monkeypatch.setattr("sys.argv", ["flask", "db", "current"])
     if not is_active:
         await shop.start("old")
     shop.project.add("cents", CENTS, expand="cents")

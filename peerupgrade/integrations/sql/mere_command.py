@@ -1,0 +1,60 @@
+"""Tells whether this process has imported the application only to run a tool's command.
+
+An application may start its node when it is imported, and tools import it, too. `flask db current`
+must not apply a revision, least of all one that the operator has just downgraded.
+
+Nothing shows at the start that a process *will* serve: a worker or a server may be any script, and
+need not guard its work. So the commands are recognized instead, and every other process counts as a
+server. That includes an application's own commands, whose code needs the new columns, too.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from itertools import pairwise
+from pathlib import Path
+from traceback import walk_stack
+
+_OF_ALEMBIC = re.compile(
+    "branches|check|current|downgrade|edit|heads|history|init|merge|migrate|revision|show|stamp"
+    "|upgrade"
+)
+_FLASK_OPTIONS_WITH_VALUE = ("-A", "--app", "-e", "--env-file")
+
+
+def is_mere_command() -> bool:
+    """Return True in a command that manages the schema, inspects the application, or is a shell."""
+    return hasattr(sys, "ps1") or _is_alembic_running() or _names_command(*sys.argv or [""])
+
+
+def _is_alembic_running() -> bool:
+    # The node may have a thread of its own, for whose start `env.py` waits.
+    return any(
+        frame.f_globals.get("__name__") == "alembic.command"
+        for top in sys._current_frames().values()  # noqa: SLF001 - it is documented
+        for frame, _ in walk_stack(top)
+    )
+
+
+def _names_command(script: str, *words: str) -> bool:
+    path = Path(script)
+    program = path.parent.name if path.stem == "__main__" else path.stem
+    if program == "alembic" or "--help" in words:
+        return True
+    if program == "celery":
+        return {"worker", "beat"}.isdisjoint(words)
+    if program in ("flask", "quart"):
+        plain = [
+            word
+            for before, word in pairwise(("", *words))
+            if not word.startswith("-") and before not in _FLASK_OPTIONS_WITH_VALUE
+        ]
+        group, command, *_ = *plain, "", ""
+        # An application may give the group `db` another name.
+        return group in ("", "db", "routes", "shell") or bool(_OF_ALEMBIC.fullmatch(command))
+    # A script such as manage.py may offer the same commands.
+    return words[:1] in (("routes",), ("shell",)) or any(
+        group in ("db", "database") and _OF_ALEMBIC.fullmatch(command)
+        for group, command in pairwise(words)
+    )
