@@ -14,7 +14,7 @@ from peerupgrade.base.reading.texts import read_file
 from peerupgrade.errors import ConfigError
 from peerupgrade.testing.upgradetest.releases import files_in
 
-_NOT_DEPLOYED = re.compile(r"(^|/)(\.\w+|docs?|examples?|tests?|__tests__|spec)/")
+NOT_DEPLOYED = re.compile(r"(^|/)(\.\w+|docs?|examples?|tests?|__tests__|spec)/")
 _MIGRATION = re.compile(
     r"(.*/)?((\w+[_-])?migrations?|migrate|drizzle|db/changelog)/"
     r"(.*/)?(?!__init__\.|env\.)[^/]*\.(sql|py|[cm]?[jt]s|rb|go|php|exs|java|kt|cs|rs|xml|ya?ml)",
@@ -33,26 +33,24 @@ def changed_files(old: Path, new: Path) -> list[str]:
     return [
         str(name)
         for name in files_in(new)
-        if (new / name).is_file() and not _NOT_DEPLOYED.search(str(name))
+        if (new / name).is_file() and not NOT_DEPLOYED.search(str(name))
         if not (old / name).is_file() or not filecmp.cmp(old / name, new / name, shallow=False)
     ]
 
 
 def changed_migrations(old: Path, new: Path) -> tuple[list[str], list[str]]:
     """Return the migrations that the new release has added, and those that it has edited."""
-    changed = [
-        name
-        for name in changed_files(old, new)
-        if _MIGRATION.fullmatch(name) or _is_of_alembic(new / name)
-    ]
+    changed = [name for name in changed_files(old, new) if is_migration(name, new / name)]
     # A migration that has merely moved keeps its name.
     gone = {name.name for name in files_in(old) if not (new / name).exists()}
     added = [one for one in changed if not (old / one).exists() and Path(one).name not in gone]
     return added, [name for name in changed if name not in added]
 
 
-def _is_of_alembic(file: Path) -> bool:
-    return file.match("versions/[!_]*.py") and (file.parents[1] / "env.py").exists()
+def is_migration(name: str, file: Path) -> bool:
+    """Return True if a file, which has the path `name` in its release, is a migration."""
+    is_of_alembic = file.match("versions/[!_]*.py") and (file.parents[1] / "env.py").exists()
+    return is_of_alembic or bool(_MIGRATION.fullmatch(name))
 
 
 def changes_dependencies(old: Path, new: Path) -> bool:

@@ -55,7 +55,8 @@ class Inspection:
 
     async def _read(self) -> dict[str | Path, Schema]:
         data, schemas = self._site.data, {}
-        names = self._linked | named_in(self._site.variables | self._site.settings())
+        ignored = dict.fromkeys(self._site.stand_ins.ignored, "")
+        names = self._linked | named_in(self._site.variables | ignored | self._site.settings())
         names |= {data / name: f"{{data}}/{name}" for name in sqlite_files(data)}
         for location, name in names.items():
             if location in self._unreadable:
@@ -80,15 +81,15 @@ class Inspection:
             problem = f"the new release lacks migrations of the old one: {_some(removed)}"
             remedy = f"If your branch is behind {self._plan.old}, merge or rebase, and test again."
             self._add([Finding("removed migrations", problem, remedy, "warning")])
-        if self._plan.check:
-            self._require_shared(OLD)
-        else:
+        if not self._plan.check:
             for name in sqlite_files(old, self._installed_s):
                 (new / name).parent.mkdir(parents=True, exist_ok=True)
                 (new / name).unlink(missing_ok=True)
                 (new / name).symlink_to(old / name)
                 self._linked[old / name] = str(name)
         self._first = await self._read()
+        if self._plan.check:
+            self._require_shared(OLD)
         if not self._plan.check and not self._rows():
             problem = next(iter(self._unreadable.values()), "no database with a table was found")
             remedy = "Correct that, or give --check." if self._unreadable else NAME_A_DATABASE
@@ -124,12 +125,18 @@ class Inspection:
 
     def _require_shared(self, release: str) -> None:
         for file in sqlite_files(self._site.directories[release], self._installed_s):
-            self._refuse(
-                f"unshared {file}",
-                f"the {release} release has its own copy of the database {file}",
+            name = f"unshared {file}"
+            problem = f"the {release} release has its own copy of the database {file}"
+            remedy = (
                 "Let the application read the path from a variable (Django: in DATABASES), and"
-                " point that at {data}, as in --env DATABASE_URL=sqlite:///{data}/db.",
+                " point that at {data}, as in --env DATABASE_URL=sqlite:///{data}/db."
             )
+            # Such a file may be a cache, unless it is the only database that the old release has.
+            has_shared = self._rows() or (self._unreadable and any(self._site.data.iterdir()))
+            if release == OLD and not has_shared:
+                self._refuse(name, problem, remedy)
+            else:
+                self._add([Finding(name, problem, remedy, "warning")])
 
     def _refuse(self, name: str, problem: str, remedy: str) -> None:
         if name not in self._plan.accept:
@@ -172,8 +179,11 @@ class Inspection:
         """Compare the schemas with those of the old release, and return them."""
         now = self._upgraded = await self._read()
         self._result.tested.tables = [name for name, _ in self._rows()]
+        # Only a check can show that the old release does not use what it does not name.
+        code = self._site.sources[OLD] if self._plan.check else None
         for location, first in self._first.items():
-            self.breaks_schema |= self._add(changed_definitions(first, now.get(location, Schema())))
+            changes = changed_definitions(first, now.get(location, Schema()), code)
+            self.breaks_schema |= self._add(changes)
             for other in now.keys() - self._first.keys():
                 is_twin = first.tables and first.tables.keys() <= now[other].tables.keys()
                 if is_twin and now.get(location) == first:
@@ -197,7 +207,8 @@ class Inspection:
         is_ordered = bool(plan.prepare or re.search(r"migrat|\bupgrade\b", plan.run))
         if any(now.get(location) != first for location, first in self._first.items()):
             return
-        if is_ordered and (self._unreadable or not self._rows()):
+        is_unseen = self._unreadable or not self._rows()
+        if is_unseen and (is_ordered or self._site.sources[NEW].may_migrate()):
             return  # `gaps` says that nothing could be seen
         remedy = "Give the command that runs it, as in --prepare 'alembic upgrade head'."
         if is_ordered:

@@ -8,8 +8,9 @@ import re
 import shutil
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -18,6 +19,7 @@ from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.testing.upgradetest import environment
 from peerupgrade.testing.upgradetest.clusters import Clusters
+from peerupgrade.testing.upgradetest.database.stand_ins import StandIns
 from peerupgrade.testing.upgradetest.packages import Packages
 from peerupgrade.testing.upgradetest.plan import Plan, how_to_accept
 from peerupgrade.testing.upgradetest.processes import Process
@@ -25,6 +27,7 @@ from peerupgrade.testing.upgradetest.proxy import Proxy, serving_proxy
 from peerupgrade.testing.upgradetest.releases import copy_release, is_in_repository
 from peerupgrade.testing.upgradetest.result import NotTestedError, StageError
 from peerupgrade.testing.upgradetest.scratch import scratch_directory
+from peerupgrade.testing.upgradetest.source import Source
 
 OLD, NEW = "old", "new"
 CHECK = "the check"
@@ -38,6 +41,7 @@ class Site:
     Attributes:
         servers, workers: The running processes, by release.
         directories: Where the commands of each release run, and for "" `reset`.
+        sources: The code of each release.
         check_directory: Where the check runs.
         data: A directory that all commands share.
         commands_s: The time spent waiting for the application.
@@ -52,7 +56,9 @@ class Site:
         proxy: Proxy,
         progress: Callable[[str], None],
         repeats: Site | None,
+        stand_ins: StandIns,
     ) -> None:
+        self.stand_ins = stand_ins
         self.plan, self.proxy, self.clusters = plan, proxy, Clusters(store)
         self.servers: dict[str, Process] = {}
         self.workers: dict[str, list[Process]] = {}
@@ -74,6 +80,7 @@ class Site:
         self.directories: dict[str, Path] = {
             name: one.directory for name, one in self._releases.items()
         }
+        self.sources = {name: Source(self._releases[name]) for name in (OLD, NEW)}
         self.directories.setdefault("", Path.cwd() if plan.new else self.directories[NEW])
         self.check_directory: Path = self.directories[""]
         self._values = {name: str(self.directories[name]) for name in (OLD, NEW)}
@@ -91,6 +98,20 @@ class Site:
         """Return the variables of the plan, with their placeholders replaced."""
         values |= self._values
         return {key: environment.filled(text, values, str) for key, text in self.plan.env.items()}
+
+    async def protect_databases(self, allowed: Collection[str]) -> None:
+        """Give the shell's databases their stand-ins, except for the variables in `allowed`."""
+
+        def is_named(text: str) -> bool:
+            in_code = (source.has(re.escape(text)) for source in self.sources.values())
+            return text in repr(self.plan) or any(in_code)
+
+        if self._repeats:
+            self.stand_ins.choose_like(self._repeats.stand_ins)
+        else:
+            choose = partial(self.stand_ins.choose, may_destroy=bool(self.plan.reset))
+            await asyncio.to_thread(choose, self.settings(), is_named, allowed)
+        self.variables |= await self.stand_ins.open()
 
     @property
     def running(self) -> list[Process]:
@@ -142,7 +163,7 @@ class Site:
             time.monotonic() + self.plan.timeout_s,
         )
         with self.waiting_for_application():
-            while time.monotonic() < until_s:
+            while time.monotonic() < until_s and not self.stand_ins.used:
                 if any(one.status is not None for one in (process, *self.running)):
                     break
                 await asyncio.sleep(POLL_S)
@@ -150,6 +171,8 @@ class Site:
 
     def problem(self, command: Process | None = None) -> str:
         """Say which server or worker has died, or else why a command has not succeeded; or ""."""
+        if self.stand_ins.used:
+            return f"a command has connected to the stand-in for {min(self.stand_ins.used)}"
         if dead := [process for process in self.running if process.status is not None]:
             return dead[0].ending
         if command is None or command.status == 0:
@@ -206,6 +229,7 @@ class Site:
         await self.clusters.wipe()
         shutil.rmtree(self.data, ignore_errors=True)
         self.data.mkdir(exist_ok=True)
+        self.stand_ins.empty()
         await self._require("reset", self.plan.reset)
 
     async def start(self, release: str) -> None:
@@ -305,7 +329,8 @@ async def open_site(
         await stack.enter_async_context(server)
         proxy = await stack.enter_async_context(serving_proxy())
         # redis-cli takes an empty user name literally.
-        site = Site(plan, top, server.url.replace("//:", "//default:"), proxy, progress, repeats)
+        store = server.url.replace("//:", "//default:")
+        site = Site(plan, top, store, proxy, progress, repeats, StandIns(top, stack))
         stack.push_async_callback(site.close)
         yield site
     finally:

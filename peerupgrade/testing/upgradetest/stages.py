@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from itertools import product
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.raising.contractions import HAS_DELAY
 from peerupgrade.core.reasons.member_reasons import contraction_due, contraction_stuck
-from peerupgrade.testing.upgradetest.database.locations import refuse_inherited_data
 from peerupgrade.testing.upgradetest.inspection import Inspection
 from peerupgrade.testing.upgradetest.result import (
     NotTestedError,
@@ -56,11 +55,17 @@ _REPORT_S = 1.0
 class Stages:
     """One run through the stages, which fills `result` apart from its verdict.
 
+    Args:
+        allowed: The shell's variables whose databases are known to be used and disposable.
+
     Attributes:
         is_prepared: `prepare` has succeeded for the new release.
     """
 
-    def __init__(self, site: Site, repeats: Stages | None = None) -> None:
+    def __init__(
+        self, site: Site, repeats: Stages | None = None, allowed: Collection[str] = ()
+    ) -> None:
+        self._allowed = allowed
         self._site, self._clusters, self._repeats = site, site.clusters, repeats
         self.result = UpgradeTestResult([StageResult(*one) for one in enumerate(STAGES, 1)])
         self.inspection = Inspection(site, self.result)
@@ -128,8 +133,7 @@ class Stages:
 
     async def _old(self) -> None:
         site = self._site
-        if not site.plan.reset and not self._repeats:
-            await asyncio.to_thread(refuse_inherited_data, site.settings())
+        await site.protect_databases(self._allowed)
         try:
             await site.install()
             await site.reset()

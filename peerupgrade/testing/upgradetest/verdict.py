@@ -9,10 +9,13 @@ needs neither of these runs.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
+from peerupgrade.testing.upgradetest.database.locations import refuse_inherited_data
 from peerupgrade.testing.upgradetest.plan import Plan
 from peerupgrade.testing.upgradetest.result import (
     NotTestedError,
@@ -28,25 +31,43 @@ _NOT_TESTED = "The upgrade was not tested."
 
 async def run_upgrade_test(plan: Plan, progress: Callable[[str], None]) -> UpgradeTestResult:
     """Run an upgrade test. `progress` is told what it does."""
-    began_s = time.monotonic()
-    async with open_site(plan, progress) as site:
-        stages = Stages(site)
-        result = stages.result
-        if error := await stages.run():
-            result.verdict, result.summary, error, remedy = await _blame(site, stages, error)
-            result.failure, result.remedy = error.failure, error.remedy or remedy
-            if result.verdict == "release_fails" and _lacks_dotenv(site):
-                result.remedy = (
-                    "Your .env is not copied, because it may name your own database. Give the"
-                    f" variables that the application needs with --env. {result.remedy}"
-                )
-            result.logs = site.keep_logs()
-        elif not plan.check and stages.inspection.is_unchanged:
-            result.summary = "The new release has not changed the schema."
-        elif not plan.check:
-            result.summary = "The old release can keep using the new schema."
+    began_s, allowed, commands_s, result = time.monotonic(), set[str](), 0.0, None
+    while result is None:
+        async with open_site(plan, progress) as site:
+            result = await _judged(site, Stages(site, allowed=allowed))
+        allowed |= site.stand_ins.used
+        commands_s += site.commands_s
     result.took_s = round(time.monotonic() - began_s, 1)
-    result.commands_s = round(site.commands_s, 1)
+    result.commands_s = round(commands_s, 1)
+    return result
+
+
+async def _judged(site: Site, stages: Stages) -> UpgradeTestResult | None:
+    """Run the stages. Return None if they need a database of the shell, and may have it."""
+    plan, result, used = site.plan, stages.result, site.stand_ins.used
+    error = await stages.run()
+    if used:
+        examine = partial(asyncio.to_thread, refuse_inherited_data, site.settings(), used)
+        if not (error := None if plan.reset else await failure_of(examine)):
+            site.tell(f"starting over with the database in {', '.join(sorted(used))}")
+            return None
+    result.notes += [
+        f"The database in your shell's {name} has data, so the test has used a copy."
+        for name in sorted(site.stand_ins.copies_in_use)
+    ]
+    if error:
+        result.verdict, result.summary, error, remedy = await _blame(site, stages, error)
+        result.failure, result.remedy = error.failure, error.remedy or remedy
+        if result.verdict == "release_fails" and _lacks_dotenv(site):
+            result.remedy = (
+                "Your .env is not copied, because it may name your own database. Give the"
+                f" variables that the application needs with --env. {result.remedy}"
+            )
+        result.logs = site.keep_logs()
+    elif not plan.check and stages.inspection.is_unchanged:
+        result.summary = "The new release has not changed the schema."
+    elif not plan.check:
+        result.summary = "The old release can keep using the new schema."
     return result
 
 

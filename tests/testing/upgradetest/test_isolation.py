@@ -12,7 +12,8 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.testing.upgradetest import scratch
 from peerupgrade.testing.upgradetest.differences import changed_migrations, changes_dependencies
 from peerupgrade.testing.upgradetest.packages import Packages
-from peerupgrade.testing.upgradetest.releases import copy_release
+from peerupgrade.testing.upgradetest.releases import Release, copy_release
+from peerupgrade.testing.upgradetest.source import Source
 from tests.support.waiting import wait_until
 from tests.testing.upgradetest.test_verdicts import commit, write
 
@@ -130,6 +131,35 @@ def test_a_release_knows_its_version_from_git(shop):
 def test_which_changes_of_a_manifest_matter(tmp_path, name, text, matters):
     write(tmp_path, {f"{number}/{name}": text.replace("N", number) for number in "12"})
     assert changes_dependencies(tmp_path / "1" / name, tmp_path / "2" / name) == matters
+
+
+@pytest.mark.parametrize(
+    ("column", "file", "text", "is_named"),
+    [
+        ("fax", "app.py", "SELECT FAX FROM item", True),
+        ("fax", "../libs/models.py", "fax = Column()", True),
+        ("fax_number", "Item.java", "String faxNumber;", True),
+        ("owner_id", "models.py", "owner = ForeignKey(User)", True),
+        ("price", "app.py", "price_cents = 5", False),
+        ("age", "app.py", "message", False),
+        ("fax", "app/migrations/0001.py", "fax", False),
+        ("fax", "README.md", "We no longer use fax.", False),
+        ("fax", "tests/test_app.py", "assert 'fax' not in item", False),
+        ("fax", "app.py", "", False),
+    ],
+)
+def test_whether_a_release_names_a_column(tmp_path, column, file, text, is_named):
+    write(directory := tmp_path / "examples/shop", {"main.py": "", file: text})
+    release = Release(tmp_path, directory.parent, directory)
+    assert Source(release).names_column(column) == is_named
+
+
+@pytest.mark.parametrize(
+    ("table", "is_named"), [("shop_orderitem", True), ("categories", True), ("faxes", False)]
+)
+def test_whether_a_release_names_a_table(tmp_path, table, is_named):
+    write(tmp_path, {"models.py": "class OrderItem: pass\nclass Category: pass"})
+    assert Source(Release(tmp_path, tmp_path, tmp_path)).names_table(table) == is_named
 
 
 def test_migrations_are_told_from_other_files(tmp_path):

@@ -79,6 +79,15 @@ def app(code):
     return {"app.py": APP.replace("# more", code)}
 
 
+NAMES_FAX = app('path == "/fax" and db.execute("SELECT fax FROM item")')
+CACHE = app('sqlite3.connect("cache").execute("CREATE TABLE IF NOT EXISTS page (url)")')
+MIGRATES = {"app.py": "import migrate; migrate.db.close()" + APP}
+UNSEEN = {
+    name: text.replace('os.environ["DB"]', '(os.environ["DB"] + ".db")')
+    for name, text in (SHOP | MIGRATES).items()
+}
+
+
 def case(name, verdict, evidence, new=(), old=(), settings=(), *, ci=False):
     values = verdict, evidence, dict(old), dict(new), dict(settings)
     return pytest.param(*values, id=name, marks=() if ci else pytest.mark.trial)
@@ -105,7 +114,7 @@ CASES = [
     case("forgotten migration", "passed", "lacks a migration", settings=SCHEMA_ONLY),
     case("branch is behind", "passed", "merge or rebase", dict.fromkeys(ADD), ADD, SCHEMA_ONLY),
     case("advice on a crash", "upgrade_fails", "works on an empty", UNIQUE, TWINS, OWN_FILE),
-    case("advice on a drop", "upgrade_fails", "Only add in this", DROP, settings=AT_START),
+    case("advice on a drop", "upgrade_fails", "Only add in this", DROP, NAMES_FAX, AT_START),
     case("advice on a file", "not_tested", "read the path from", settings={"env.DB": "db"}),
     case(
         "advice without a check",
@@ -115,7 +124,26 @@ CASES = [
         settings=SCHEMA_ONLY,
     ),
     case("added column", "passed", '"answers": 1', ADD),
-    case("column that the check ignores", "upgrade_fails", "dropped item.fax", DROP),
+    case("column that the check ignores", "upgrade_fails", "dropped item.fax", DROP, NAMES_FAX),
+    case("column that nothing names", "passed", "old release does not name", DROP),
+    case("unnamed, without a check", "upgrade_fails", "item.fax", DROP, settings=SCHEMA_ONLY),
+    case(
+        "unnamed, but used",
+        "upgrade_fails",
+        "status 500",
+        DROP | app("pass"),
+        app('db.execute("SELECT * FROM item UNION SELECT 1, 2, 3")'),
+    ),
+    case("private cache", "passed", "own copy", ADD, CACHE),
+    case("new private cache", "passed", "own copy", CACHE),
+    case(
+        "unseen migration at the start",
+        "passed",
+        "no SQL database was found",
+        ADD,
+        UNSEEN,
+        {"prepare": "", "env.DB": "{data}/../unseen"},
+    ),
     case(
         "accepted",
         "passed",
@@ -126,7 +154,7 @@ CASES = [
     ),
     case("zeroed prices", "upgrade_fails", "has changed in <b>", ZERO, ci=True),
     case("lost rows", "upgrade_fails", "emptied item", {"migrations/2.sql": "DELETE FROM item"}),
-    case("drop at the start", "upgrade_fails", "dropped item.fax", DROP, settings=AT_START),
+    case("drop at the start", "upgrade_fails", "dropped item.fax", DROP, NAMES_FAX, AT_START),
     case(
         "the same without a check",
         "upgrade_fails",

@@ -1,7 +1,7 @@
 """Finds the changes of a schema that the old release cannot live with.
 
-The old release is taken to use all of its own schema. Only its author knows better, and can accept
-a finding by its name.
+The old release is taken to use all of its own schema, unless a check runs and its code does not
+name a table or column. Otherwise only its author knows better, and can accept a finding.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from peerupgrade.testing.upgradetest.database.schema import (
     mentions,
 )
 from peerupgrade.testing.upgradetest.result import Finding, Level
+from peerupgrade.testing.upgradetest.source import Source
 
 _REMEDIES = {
     "dropped": "Keep it until no running release uses it, and drop it in a later deploy.",
@@ -36,19 +37,35 @@ def _finding(kind: str, subject: str, problem: str, *, is_warning: bool = False)
     return Finding(f"{kind} {subject}", f"{subject} {problem}", _REMEDIES[kind], level)
 
 
-def changed_definitions(before: Schema, after: Schema) -> Iterator[Finding]:
-    """Compare tables, columns and constraints."""
+def _unnamed(finding: Finding) -> Finding:
+    problem = f"{finding.problem}, but the old release does not name it outside its migrations"
+    remedy = "Make sure that no library, report or other program uses it."
+    return Finding(finding.name, problem, remedy, "warning")
+
+
+def changed_definitions(
+    before: Schema, after: Schema, code: Source | None = None
+) -> Iterator[Finding]:
+    """Compare tables, columns and constraints.
+
+    With the `code` of the old release, the loss of something that it does not name is a warning.
+    """
     # Django sends its defaults with each insert, and drops those of the database as a routine.
     needs_defaults = "django_migrations" not in before.tables
     for name, old in before.tables.items():
         if name.rpartition(".")[2].startswith("peerupgrade_"):
             continue
         if (new := after.tables.get(name)) is None:
-            yield _finding("dropped", name, "is a table or view that was dropped or renamed")
+            lost = _finding("dropped", name, "is a table or view that was dropped or renamed")
+            yield lost if code is None or code.names_table(name) else _unnamed(lost)
             continue
         for column in old.columns | new.columns:
             pair = old.columns.get(column), new.columns.get(column)
-            yield from _of_column(f"{name}.{column}", *pair, needs_defaults=needs_defaults)
+            for one in _of_column(f"{name}.{column}", *pair, needs_defaults=needs_defaults):
+                # A required column breaks the very inserts that do not name it.
+                needs_name = one.name.startswith(("dropped ", "narrowed "))
+                is_unnamed = needs_name and code is not None and not code.names_column(column)
+                yield _unnamed(one) if is_unnamed else one
         for constraint in _new_constraints(old, new):
             yield _finding("constrained", name, f"has a new {constraint}", is_warning=True)
     for name in sorted(after.tables.keys() - before.tables.keys()):

@@ -1,0 +1,90 @@
+"""A database that only the caller's shell names keeps its data, and stops no test needlessly."""
+
+import shutil
+import socket
+import sys
+
+import pytest
+
+from peerupgrade.testing.upgradetest.database.locations import refuse_inherited_data
+from peerupgrade.testing.upgradetest.result import NotTestedError
+from tests.testing.upgradetest.test_command import result_of
+from tests.testing.upgradetest.test_schemas import postgresql, sql, url  # noqa: F401 - fixtures
+from tests.testing.upgradetest.test_verdicts import ADD, SHOP, commit, write
+
+# The name of the variable appears nowhere, as when a library adds a prefix.
+MIGRATE = """
+import os, pathlib, sqlalchemy
+with sqlalchemy.create_engine(os.environ["SHOP_" + "URL"]).begin() as db:
+    for file in sorted(pathlib.Path("migrations").iterdir()):
+        if not sqlalchemy.inspect(db).has_table(done := f"done_{file.stem}"):
+            db.exec_driver_sql(file.read_text())
+            db.exec_driver_sql(f"CREATE TABLE {done} (a int)")
+"""
+DATA = "CREATE TABLE note (a int); INSERT INTO note VALUES (1)"
+
+
+def result_with(directory, files, *words):
+    commit(directory, SHOP | files)
+    write(directory, ADD)
+    prepare = f"{sys.executable} migrate.py"
+    return result_of(directory, "--from", "main", "--prepare", prepare, *words)[1]
+
+
+@pytest.mark.parametrize("reset", ["", pytest.param("true", marks=pytest.mark.trial)])
+def test_unused_databases_are_left_alone(tmp_path, monkeypatch, reset):
+    monkeypatch.delenv("CI", raising=False)
+    sql(file := f"sqlite:///{tmp_path}/notes.db", DATA)
+    monkeypatch.setenv("NOTES_URL", file)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        monkeypatch.setenv("REPORTS_URL", f"postgresql://127.0.0.1:{server.getsockname()[1]}/a")
+        result = result_with(tmp_path / "shop", {}, "--env", "DB={data}/db", "--reset", reset)
+        server.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            server.accept()
+    assert result["verdict"] == "passed", result
+    assert reset or result["tested"]["tables"] == ["item"]
+
+
+@pytest.mark.trial
+@pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
+@pytest.mark.parametrize("has_data", [False, True])
+@pytest.mark.parametrize("comment", ["", "# SHOP_URL"])
+def test_a_used_database_is_migrated_only_if_it_is_empty(
+    tmp_path,
+    monkeypatch,
+    url,  # noqa: F811
+    has_data,
+    comment,
+):
+    sql(url, DATA if has_data else "CREATE TABLE note (a int)")
+    monkeypatch.setenv("SHOP_URL", url)
+    result = result_with(tmp_path / "shop", {"migrate.py": MIGRATE + comment})
+    is_refused = has_data and url.startswith("postgresql")
+    assert result["verdict"] == ("not_tested" if is_refused else "passed"), result
+    assert not is_refused or "SHOP_URL has data" in result["failure"]["reason"]
+    listing = "sqlite_master WHERE name" if "sqlite" in url[:6] else "pg_tables WHERE tablename"
+    assert sql(url, f"SELECT count(*) FROM {listing} = 'item'") == [(0 if has_data else 1,)]
+
+
+@pytest.mark.trial
+def test_a_database_whose_address_is_in_the_code_is_refused(tmp_path, monkeypatch):
+    sql(file := f"sqlite:///{tmp_path}/notes.db", DATA)
+    monkeypatch.setenv("NOTES_URL", file)
+    result = result_with(tmp_path / "shop", {"alembic.ini": f"sqlalchemy.url = {file}"})
+    assert "NOTES_URL has data" in result["failure"]["reason"]
+
+
+@pytest.mark.skipif(not shutil.which("psql"), reason="needs psql")
+@pytest.mark.parametrize("url", ["postgresql"], indirect=True)
+def test_an_empty_database_needs_no_extra(url, monkeypatch):  # noqa: F811
+    monkeypatch.delenv("CI", raising=False)
+    monkeypatch.setitem(sys.modules, "peerupgrade.testing.upgradetest.database.servers", None)
+    monkeypatch.setenv("SHOP_DB", f"{url}_not_created")
+    refuse_inherited_data({})
+    monkeypatch.setenv("SHOP_DB", f"{url}?schema=public")
+    sql(url, 'CREATE TABLE "A b" (a int); CREATE TABLE alembic_version AS SELECT 1 AS version')
+    refuse_inherited_data({})
+    sql(url, 'INSERT INTO "A b" VALUES (1)')
+    with pytest.raises(NotTestedError, match="has data in the table A b"):
+        refuse_inherited_data({})
