@@ -69,6 +69,9 @@ class NodeMiddleware:
             return
         if starting is not None and not starting.done():
             await asyncio.wait([starting], timeout=_START_S)
+            if self._internals.process.lifetime.is_preparing:  # the node is admitted meanwhile
+                await _send_unavailable(send)
+                return
         name, guards = f"{scope['method']} {scope['path']}", self._internals.process.lifetime.guards
         operation = guards.begin_if_steady(name)
         if operation is None:

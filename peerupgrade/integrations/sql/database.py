@@ -201,9 +201,15 @@ class SqlDatabase:
             or (acting is not None and one.version <= acting)
         ]
 
+    def _unfinished(self, state: State, acting: Version | None) -> list[Revision]:
+        """Return the needed expansions that are missing or unfilled, if this process serves."""
+        unfilled = {revision for revision, _ in work.unfilled(state.ledger, state.applied)}
+        needed = self._needed(acting) if self._serves else []
+        return [one for one in needed if state.lacks(one) or one.id in unfilled]
+
     async def _apply_needed(self, state: State, acting: Version | None) -> State:
-        """In a server, apply the expansions that are needed and missing. Return the new state."""
-        if not self._serves or not (missing := list(filter(state.lacks, self._needed(acting)))):
+        """In a server, finish the expansions that are needed. Return the new state."""
+        if not (missing := self._unfinished(state, acting)):
             return state
         with explaining_denials(self._engine.url):
             await in_thread(self._fence().create, self._engine)
@@ -212,17 +218,17 @@ class SqlDatabase:
 
     async def _await_expansions(self, state: State, acting: Version | None) -> State:
         """Repeat `_apply_needed` until it succeeds, or somebody else has applied the revisions."""
-        name, needed, told = self._node.settings.name, self._needed(acting), ""
+        name, told = self._node.settings.name, ""
         clock, due_s, retry_s = asyncio.get_running_loop().time, -inf, _POLL_S
-        while self._serves and (missing := next(filter(state.lacks, needed), None)):
+        while missing := self._unfinished(state, acting):
             if due_s == -inf:
-                _log.warning("Applying the revision %s before this release serves.", missing.id)
+                _log.warning("Applying the revision %s before this release serves.", missing[0].id)
             if clock() >= due_s:
                 try:
                     return await self._apply_needed(state, acting)
                 except Exception as error:  # noqa: BLE001 - a revision may raise anything
                     if (reason := self._explained(error)) != told:
-                        _log.error(_WAITING, name, missing.id, told := reason)  # noqa: TRY400
+                        _log.error(_WAITING, name, missing[0].id, told := reason)
                 # Each attempt may lock a table of the running release for a moment.
                 due_s, retry_s = clock() + retry_s, min(2 * retry_s, _RETRY_MAX_S)
             await self._pause()

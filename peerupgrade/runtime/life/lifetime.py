@@ -113,6 +113,11 @@ class Lifetime:
         """True if another start needs a new lifetime."""
         return self.state is State.STOPPED or (self.thread is not None and self.thread.ended.done())
 
+    @property
+    def is_preparing(self) -> bool:
+        """True while a database is being given what this process needs to serve."""
+        return self._preparing.locked()
+
     def _advance(self, trigger: Trigger) -> bool:
         """Change the state, or return False if the trigger has no effect in the present one."""
         state = TRANSITIONS[self.state].get(trigger)

@@ -8,6 +8,8 @@ import pytest
 from peerupgrade import Node, Settings
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.errors import UnavailableError
+from peerupgrade.integrations.asgi import NodeMiddleware
+from peerupgrade.integrations.sql.columns import filling
 from peerupgrade.testing.memory import MemoryConnection
 from tests.integrations.sql.test_authority import CENTS, Shop, both
 from tests.support.waiting import WAIT_S, wait_until
@@ -42,7 +44,7 @@ async def waiting(start, caplog, reason):
     """Return the task of a start, once its log gives a reason for waiting."""
     task = asyncio.ensure_future(start)
     async with asyncio.timeout(WAIT_S):
-        while not task.done() and reason not in caplog.text:  # noqa: ASYNC110
+        while not task.done() and reason not in caplog.text:
             await asyncio.sleep(0.1)
     assert not task.done(), task.result()
     return task
@@ -96,6 +98,17 @@ async def test_a_server_waits_for_a_revision_that_fails(shop, change, caplog):
     assert shop.project.columns() == EXPANDED
 
 
+async def test_a_server_waits_for_a_column_that_cannot_be_filled(shop, caplog, monkeypatch):
+    shop.project.add("cents", CENTS, expand="cents")
+    with monkeypatch.context() as patched:
+        patched.setattr(filling, "fill", lambda *_: 1 / 0)
+        start = await waiting(shop.start("new", "cents"), caplog, "division by zero")
+        await asyncio.sleep(5)
+        assert not start.done()
+    await start
+    assert shop.project.sql("SELECT cents FROM account") == [(700,)]
+
+
 @pytest.mark.parametrize("dialect", ["postgresql"])
 async def test_a_server_without_privileges_waits_for_the_command(shop, caplog):
     shop.project.add("cents", CENTS, expand="cents")
@@ -147,6 +160,28 @@ async def test_a_stop_ends_the_wait(shop, caplog):
     await node.stop()
     with pytest.raises(UnavailableError, match="stopped"):
         await start
+
+
+async def test_a_server_without_lifespan_events_answers_503_while_it_waits(shop):
+    async def app(_scope, _receive, send):
+        await send({"type": "http.response.start", "status": 200})
+
+    async def status():
+        sent = asyncio.Queue()
+        await middleware({"type": "http", "method": "GET", "path": "/"}, None, sent.put)
+        return sent.get_nowait()["status"]
+
+    shop.project.add("cents", "SELECT * FROM tag", ADD, expand="cents")
+    settings = Settings(ephemeral=True, changes=["cents"], quarantine_s=0)
+    shop.release(node := Node(settings, connect=shop.cluster.connect))
+    middleware = NodeMiddleware(app, node)
+    try:
+        assert await status() == 503
+        shop.project.sql("CREATE TABLE tag (name text)")
+        await asyncio.sleep(30)
+        assert (await status(), shop.project.columns()) == (200, EXPANDED)
+    finally:
+        await node.stop()
 
 
 async def test_a_running_server_does_not_undo_a_downgrade(shop):
