@@ -172,8 +172,8 @@ class Node(OldNode):
         """Report that the application has started, so that the acting version may rise again.
 
         Without this report, a startup ends when it waits in `wait_settled` or `wait_migrated`, or
-        when it has held an upgrade back for 15 minutes. If it seems to wait for the new version in
-        another way, that version rises after 20 seconds, while migrations wait.
+        when it has kept asking gates for 20 seconds at the new version. If it seems to wait for
+        that version in another way, the version rises after 20 seconds, while migrations wait.
         """
         self._declared.startup.succeed()
         self._process.startup_changed()

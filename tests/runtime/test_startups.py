@@ -6,10 +6,8 @@ from contextlib import suppress
 import pytest
 
 import peerupgrade
-from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.raising.schema_bake import announcement
-from peerupgrade.runtime.life import process_watch
 from peerupgrade.runtime.life.application_startup import is_upgrade_due
 from peerupgrade.runtime.node import internals_of
 from tests.core.builders import member, record, snapshot
@@ -214,22 +212,12 @@ async def test_a_write_that_needs_no_new_format_raises_no_version(cluster, deplo
     assert str(cluster.store.state.record.floor) == "1.0"
 
 
-@pytest.mark.parametrize("hindrance", [None, "older member", "hold", "outage"])
-async def test_a_startup_that_watches_its_database_is_let_go_at_last(
-    cluster, deploy, ran, monkeypatch, hindrance
-):
-    monkeypatch.setattr(process_watch, "LAST_S", 30.0)
-    await deploy(expect=as_integration)
-    if hindrance == "older member":
-        await cluster.start("back", "1.0")
-    elif hindrance == "hold":
-        await cluster.nodes["worker"].operations.submit(SetHold("ann", "not today"))
-    await cluster.advance(seconds=30)
-    cluster.store.down = hindrance == "outage"
-    await cluster.advance(seconds=30)
-    assert ran == ([] if hindrance else ["migration"])
-    if hindrance:
-        assert "startup" in cluster.store.state.members["web"].health.note
+@pytest.mark.parametrize("expect", [peerupgrade.Node.expect_startup, as_integration])
+async def test_time_alone_never_ends_a_startup(cluster, deploy, ran, expect):
+    await deploy(expect=expect)
+    await cluster.advance(seconds=120)
+    assert ran == []
+    assert "startup" in cluster.store.state.members["web"].health.note
 
 
 @pytest.mark.parametrize(("other", "is_due"), [("new", True), ("old", False)])

@@ -11,17 +11,11 @@ only in its own methods. After 20 seconds, it also lets the cluster go on as far
 Nothing is let go beside an older member: no such wait could end then, and a rollout would take the
 next node down while this one does not serve yet.
 
-Migrations wait for the end of the startup. Some programs never report that end, and some startups
-watch their database for a migration. So a startup also ends in these cases:
-
-    It waits in `wait_migrated` or `wait_settled`.                At once.
-    It keeps working at the new version, without an integration.  After 20 seconds.
-    It alone holds the upgrade back.                              After 15 minutes.
-
-An integration is sure to report the end, so its startup gets another 20 seconds after
-`wait_settled`, in which it can still fail. The last limit cannot tell a startup that waits from one
-that hangs. It is therefore longer than the time after which platforms give up a deploy, which is
-ten minutes on Kubernetes.
+Migrations wait for the end of the startup, which some programs never report. So a startup also ends
+at once when it waits in `wait_migrated` or `wait_settled`, and after 20 seconds in which it keeps
+working at the new version. An integration is sure to report the end, so its startup gets another 20
+seconds after `wait_settled`, in which it can still fail, and does not end by working. A startup
+that shows no such sign may be hanging, so time alone never ends it.
 """
 
 from __future__ import annotations
@@ -36,7 +30,7 @@ from peerupgrade.core.model.snapshot import FormedSnapshot
 from peerupgrade.core.raising.blockers import has_raise_ahead, lowest_installed
 from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals
 
-SLOW_S, LAST_S = 20.0, 900.0
+SLOW_S = 20.0
 
 
 class ApplicationStartup:
@@ -105,8 +99,6 @@ class ApplicationStartup:
 def is_upgrade_due(snapshot: FormedSnapshot) -> bool:
     """True if a raise, a migration or a contraction may be waiting for nothing but a startup."""
     record, lowest = snapshot.record, lowest_installed(snapshot)
-    if record.hold is not None and has_raise_ahead(snapshot):
-        return False
     is_newer = lowest is not None and lowest > record.data
     return is_newer or any(not rivals(snapshot, one) for one in awaited_schemas(snapshot))
 

@@ -27,12 +27,7 @@ from peerupgrade.core.raising.blockers import has_raise_ahead
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
-from peerupgrade.runtime.life.application_startup import (
-    LAST_S,
-    SLOW_S,
-    is_upgrade_due,
-    possible_need,
-)
+from peerupgrade.runtime.life.application_startup import SLOW_S, is_upgrade_due, possible_need
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 
@@ -108,22 +103,20 @@ class ProcessWatch:
         startup.has_asked = False  # many startups ask once, and do not wait for another answer
         await asyncio.sleep(SLOW_S / 2)
         now_s, has_warned = self._connected.ports.clock.now_s, False
-        due_s = risen_s = now_s()  # since when the upgrade is due, and its version is active
+        risen_s = now_s()  # since when only the migrations of the new version are left
         while startup.holds_back:
             snapshot = await self._snapshot()
             if not startup.holds_back:
                 break
-            if snapshot is None or not is_upgrade_due(snapshot):
-                due_s = risen_s = now_s()
-            elif has_raise_ahead(snapshot):
+            if snapshot is None or not is_upgrade_due(snapshot) or has_raise_ahead(snapshot):
                 risen_s = now_s()
             elif now_s() < risen_s + SLOW_S / 2:
                 startup.has_asked = False
             is_working = startup.has_asked and not startup.is_integrated
-            if now_s() >= due_s + LAST_S or (is_working and now_s() >= risen_s + SLOW_S):
+            if is_working and now_s() >= risen_s + SLOW_S:
                 _log.warning(
-                    "%s: The application has not reported the end of its startup, but may be"
-                    " serving or waiting for a migration. The upgrade now goes on without it.",
+                    "%s: The application has not reported the end of its startup, but keeps"
+                    " working at the new version. The upgrade now goes on without that report.",
                     membership.config.id,
                 )
                 startup.end()
@@ -135,9 +128,8 @@ class ProcessWatch:
                 startup.need, has_warned = need, True
                 _log.warning(
                     "%s: The application has been starting for over %.0f s. %s. Migrations wait for"
-                    " node.startup_done() for up to %.0f minutes; a startup that needs them should"
-                    " call node.wait_migrated.",
-                    *(membership.config.id, SLOW_S, _LETS_GO[need], LAST_S / 60),
+                    " node.startup_done(); a startup that needs them must call node.wait_migrated.",
+                    *(membership.config.id, SLOW_S, _LETS_GO[need]),
                 )
                 self.update()
             await asyncio.sleep(_SLOW_LOOK_S)
