@@ -210,14 +210,10 @@ async def test_a_distant_cluster_upgrades(url, names, round_trip_s, ttl_s):
         notes.format("1.0")
         async with asyncio.timeout(300), node:
             await notes.put("k", 1)
-            # The first election connects and loads its scripts, which takes six round trips. If
-            # that is too long, the second one succeeds.
-            await until(lambda: node.status().epoch in (1, 2), 60)
-            epoch = node.status().epoch
             node.installed_changed("2.0")
             await until(lambda: str(node.status().record.data) == "2.0", 300)
             assert not await doctor(named(far))
-            assert node.status().epoch == epoch
+            assert node.status().epoch == 1
 
 
 @pytest.mark.trial

@@ -220,3 +220,11 @@ async def test_a_stop_does_not_blame_the_store_for_a_subscription(stack, tmp_pat
     await asyncio.sleep(0.1)
     await reports.aclose()
     assert warnings(caplog) == []
+
+
+async def test_a_subscription_that_is_refused_later_is_logged(stack, tmp_path, caplog):
+    server = await stack.enter_async_context(topologies.started(tmp_path, find_server()))
+    await stack.enter_async_context(made(server.url))
+    await run(server.url, "ACL", "SETUSER", "default", "-subscribe")
+    await run(server.url, "CLIENT", "KILL", "TYPE", "pubsub")
+    await until(lambda: any("permissions" in text for text in warnings(caplog)))

@@ -28,7 +28,7 @@ from peerupgrade.adapters.wire.record_changes import read_broadcast
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.errors import PeerUpgradeError, ServerRefusesError
+from peerupgrade.errors import PeerUpgradeError
 
 _log = logging.getLogger(__name__)
 
@@ -95,7 +95,7 @@ class RedisBus:
         channels = [self._keys.members_channel if members else self._keys.record_channel]
         if self._node_id and not members:
             channels.append(self._keys.node_channel(self._node_id))
-        loop, failures = asyncio.get_running_loop(), 0
+        loop, failures, logged = asyncio.get_running_loop(), 0, set[str]()
         shortest_s, longest_s = _BACKOFF_S
 
         while True:
@@ -110,9 +110,9 @@ class RedisBus:
                 if not members:
                     self._failed_at_s = loop.time() - self.failing_s
                     self.failure = Failed.from_error(error)
-                # The node's requests meet the same refusal, and report it once for all.
-                if failures == 1 and not isinstance(error, ServerRefusesError):
-                    _log.warning("%s", error)
+                if lasted:
+                    logged.clear()
+                _log_once(error, logged)
             wait_s = min(longest_s, shortest_s * 2 ** min(failures - 1, 10))
             await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))  # noqa: S311 - not a secret
 
@@ -161,3 +161,13 @@ class RedisBus:
                 if error.may_be_elsewhere:  # any other reply is a sign of life
                     connection.lose(error)
         raise connection.lost.result()
+
+
+def _log_once(error: PeerUpgradeError, logged: set[str]) -> None:
+    """Log why the subscription has failed, unless that kind of failure is among `logged`."""
+    if isinstance(error.__cause__, ReplyError) and error.__cause__.may_be_elsewhere:
+        return  # the node's writes are refused, too, and report that
+    kind = error.hint if Failed.from_error(error).refused else "unreachable"
+    if kind not in logged:
+        logged.add(kind)
+        _log.warning("%s", error)
