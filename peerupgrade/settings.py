@@ -29,6 +29,7 @@ from peerupgrade.base.reading.declarations import (
     declarations,
 )
 from peerupgrade.base.reading.missing import check_none_missing
+from peerupgrade.base.wording.secrecy import hides_variables
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.errors import ConfigError
@@ -422,6 +423,7 @@ class Settings:
             raise ConfigError("zone and labels are not valid text", hint="give them in UTF-8")
 
     @classmethod
+    @hides_variables
     def from_env(cls, **defaults: Any) -> Self:
         """Build settings from the environment variables, which mean the same as to an agent.
 

@@ -75,6 +75,15 @@ async def test_no_variable_of_a_failed_login_has_the_password(tmp_path, url):
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize(("password", "lease_s"), [(f"{SECRET}/x", 30), (SECRET, -1)])
+async def test_no_variable_of_a_wrong_setting_has_the_password(monkeypatch, password, lease_s):
+    monkeypatch.setenv("PEERUPGRADE_STORE", f"redis://:{password}@127.0.0.1:{free_port()}")
+    with pytest.raises(PeerUpgradeError) as caught:
+        await Node(Settings.from_env(installed="1.0", ephemeral=True, lease_s=lease_s)).start()
+    assert [text for text in report_of(caught.value) if SECRET in text] == []
+
+
+@pytest.mark.asyncio
 @pytest.mark.parametrize("push", [b"+MIGRATING\r\n:1\r\n", b"$10\r\ninvalidate\r\n*0\r\n"])
 async def test_a_push_is_not_taken_for_a_reply(push):
     async def talk(reader, writer):

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import pytest_asyncio
 
-from peerupgrade import Node, PeerUpgradeError, Settings, UnavailableError
+from peerupgrade import ConfigError, Node, PeerUpgradeError, Settings, UnavailableError
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import find_server
 from peerupgrade.adapters.redis.client import StoreClient
@@ -153,6 +153,12 @@ async def test_a_user_that_may_not_subscribe_loses_no_write(stack, tmp_path, rig
     remedy = finding.hint.partition(": ")[2].replace("'", "").replace("NAME", "shop")
     await run(sentinel, *remedy.split())
     assert "Sentinel" not in {finding.subject for finding in await node.operations.doctor()}
+
+
+async def test_a_user_that_may_not_ask_for_the_primary_is_told(stack, tmp_path):
+    *_, url = await watched(stack, tmp_path, "+hello", "+sentinel|get-master-addr-by-name")
+    with pytest.raises(ConfigError, match=r"to ask for the primary.*sentinel\|master"):
+        await link_to(url).connect()
 
 
 async def test_a_sentinel_that_cannot_be_followed_is_named_once(stack, tmp_path, caplog):

@@ -263,6 +263,13 @@ class Sentinels:
                     f"{url.service!r}",
                     hint=_NAME_HINT,
                 ) from error
+        if isinstance(errors[0], ReplyError) and errors[0].code == "NOPERM":
+            raise ConfigError(
+                f"cannot connect: the Sentinels of {url} give this user no permission to ask for"
+                " the primary",
+                hint="allow it on each Sentinel: ACL SETUSER NAME '+sentinel|master'"
+                " '+sentinel|get-master-addr-by-name'",
+            ) from errors[0]
         raise errors[0]
 
     async def _ask_at(self, address: Address, timeout_s: float) -> _Primary:

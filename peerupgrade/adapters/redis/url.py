@@ -11,6 +11,7 @@ from typing import Literal
 from urllib.parse import SplitResult, quote, unquote
 
 from peerupgrade.base.reading.texts import warn_once
+from peerupgrade.base.wording.secrecy import hides_variables
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import is_loopback, is_wildcard
 
@@ -114,6 +115,7 @@ class StoreUrl:
 
 
 @cache
+@hides_variables
 def parse_store_url(url: str) -> StoreUrl:
     """Parse the URL of a store.
 

@@ -7,7 +7,14 @@ responses and in logs. Secrets from the settings are known; others are recognize
 from __future__ import annotations
 
 import re
+import traceback
+from collections.abc import Callable
+from functools import wraps
+from typing import ParamSpec, TypeVar
 from urllib.parse import quote
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
 MASK = "***"
 _WHOLE_WORD_CHARS = 4  # a shorter secret is only masked as a whole word, and so is a plain word
@@ -75,3 +82,22 @@ def masked(text: str) -> str:
         for pattern, becomes in _PATTERNS:
             text = re.sub(pattern, becomes, text, flags=re.IGNORECASE | re.DOTALL)
     return text
+
+
+def hides_variables(function: Callable[_P, _T]) -> Callable[_P, _T]:
+    """Decorate a function that handles secrets, so that its errors carry no local variables.
+
+    Reporters of errors, such as Sentry, collect the variables of each frame in a traceback.
+    """
+
+    @wraps(function)
+    def call(*args: _P.args, **options: _P.kwargs) -> _T:
+        try:
+            return function(*args, **options)
+        except Exception as error:
+            del args, options
+            for failure in filter(None, (error, error.__context__)):
+                traceback.clear_frames(failure.__traceback__)
+            raise
+
+    return call

@@ -27,6 +27,7 @@ from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import StoreUrl, parse_store_url
 from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.api.listener import check_listen
+from peerupgrade.base.wording.secrecy import hides_variables
 from peerupgrade.core.mastership.election import lock_timeout_s
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.requests import ReadRecord
@@ -78,6 +79,7 @@ def _embedded_directory(settings: Settings) -> Path:
     return own or cluster_directory(settings.cluster) / _SHARED_STORE
 
 
+@hides_variables
 def place_of(store: str) -> str:
     """Return the location of a store as a text without credentials.
 
