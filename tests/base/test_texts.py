@@ -58,6 +58,11 @@ OWN_FILES = {
     "testing/upgradetest/packages.py": "what installers have written into an environment",
     "testing/upgradetest/database/locations.py": "the first bytes of a database",
     "api/ui/__init__.py": "the page in the package",
+    "adapters/restart_requests.py": "/proc",
+    "agent/upgrading/slot_drain.py": "the version in the package",
+    "runtime/program/install_endings.py": "the endings that it has written",
+    "testing/upgradetest/source.py": "searches the bytes of a release for a name",
+    "testing/upgradetest/site.py": "opens stand-ins for databases, which are no files",
 }
 PLACES = (
     "base/reading/texts.py",

@@ -15,7 +15,7 @@ from tests.adapters import topologies
 from tests.adapters.topologies import PASSWORD, link_to, port_of
 from tests.support.operator_client import operator_client
 from tests.support.proxy import Proxy
-from tests.support.waiting import eventually, until
+from tests.support.waiting import WAIT_S, eventually, until
 
 pytestmark = pytest.mark.asyncio
 ASKS = ("+hello", "+sentinel|master", "+sentinel|get-master-addr-by-name")
@@ -210,6 +210,7 @@ async def test_a_refusal_is_logged_once_per_outage(stack, tmp_path, refusal, sta
         node.installed_changed(f"1.{outage}")
         await eventually(is_refused_often, interval_s=0.5)
         await run(server.url, *end)
+        await node.wait_settled(f"1.{outage}", timeout_s=WAIT_S)
         await eventually(has_recovered)
         about_store = [text for text in warnings(caplog) if str(port_of(server)) in text]
         kinds = [text.partition(":")[0].rpartition(" ")[2] for text in about_store]

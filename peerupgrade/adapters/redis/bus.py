@@ -24,6 +24,7 @@ from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.receipts import RedisReceipts
+from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.adapters.wire.record_changes import read_broadcast
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
 from peerupgrade.core.messages.replies import Failed
@@ -55,6 +56,7 @@ class RedisBus:
     Attributes:
         failure: Why changes of the cluster's state are not being received now; None if they are.
         read: Decodes a message. The benchmark of rollouts replaces it with a cached function.
+        refusals: The log of the store's refusals, which the node's other requests share.
     """
 
     def __init__(
@@ -68,6 +70,7 @@ class RedisBus:
         heard: Callable[[ClusterRecord], None] = lambda _record: None,
         receipts: RedisReceipts | None = None,
     ) -> None:
+        self.refusals = RefusalLog()
         self._client = client
         self._node_id = node_id
         self._keys = Keys(cluster)
@@ -112,9 +115,18 @@ class RedisBus:
                     self.failure = Failed.from_error(error)
                 if lasted:
                     logged.clear()
-                _log_once(error, logged)
+                self._log_once(error, logged)
             wait_s = min(longest_s, shortest_s * 2 ** min(failures - 1, 10))
             await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))  # noqa: S311 - not a secret
+
+    def _log_once(self, error: PeerUpgradeError, logged: set[str]) -> None:
+        """Log why the subscription has failed, unless that kind of failure is among `logged`."""
+        failure = Failed.from_error(error)
+        if isinstance(error.__cause__, ReplyError) and error.__cause__.may_be_elsewhere:
+            self.refusals.refused(Subscribed, failure)  # the node's writes are refused, too
+        elif (kind := failure.hint if failure.refused else "unreachable") not in logged:
+            logged.add(kind)
+            _log.warning("%s", error)
 
     async def _listen_once(
         self, channels: Sequence[str], receive: Callable[[Broadcast], None], *, members: bool
@@ -161,13 +173,3 @@ class RedisBus:
                 if error.may_be_elsewhere:  # any other reply is a sign of life
                     connection.lose(error)
         raise connection.lost.result()
-
-
-def _log_once(error: PeerUpgradeError, logged: set[str]) -> None:
-    """Log why the subscription has failed, unless that kind of failure is among `logged`."""
-    if isinstance(error.__cause__, ReplyError) and error.__cause__.may_be_elsewhere:
-        return  # the node's writes are refused, too, and report that
-    kind = error.hint if Failed.from_error(error).refused else "unreachable"
-    if kind not in logged:
-        logged.add(kind)
-        _log.warning("%s", error)

@@ -27,14 +27,13 @@ class Neighbours:
         self._processes = WeakKeyDictionary[StoreConnection, str]()
 
     def add(self, connection: StoreConnection) -> None:
-        """Keep a new connection in step with the others. No request waits for that.
-
-        Raises:
-            OSError, ProtocolError: The connection is lost.
-        """
+        """Keep a new connection in step with the others. No request waits for that."""
         self._processes[connection] = ""
         connection.on_demotion = self._demoted
-        connection.begin(b"INFO", b"server").add_done_callback(partial(self._learn, connection))
+        beside = self._beside(connection)
+        for other in beside if len(beside) > 1 else ():
+            if not self._processes[other]:
+                other.begin(b"INFO", b"server").add_done_callback(partial(self._learn, other))
 
     def _beside(self, connection: StoreConnection) -> list[StoreConnection]:
         """Return the open connections to the same address, oldest first, including this one."""

@@ -355,6 +355,7 @@ async def open_ports(
             heard=own.learn,
             receipts=own.receipts,
         )
+        bus.refusals = refusals
         transport = await stack.enter_async_context(gossip_link(settings, own.client))
         try:
             await check_advertised(settings)
