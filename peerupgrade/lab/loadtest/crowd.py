@@ -135,9 +135,11 @@ class StorePlace:
         lasts, which is `lock_ttl_s`.
         """
         lock = RedisLockServer(self._link(), self.mark, ttl_s=lock_ttl_s, is_store=False)
+        # One token for all tries, because one without an answer may still have taken the lock.
+        request = AcquireLock(token_hex(16), ttl_ms=1)
         async with aclosing(lock):
             for _ in range(_LOCK_TRIES):  # a busy store misses the short time limit of a lock
-                reply = await lock.call(AcquireLock(token_hex(16), ttl_ms=1))
+                reply = await lock.call(request)
                 if reply.answered:
                     break
         return reply.remaining_ms / 1000
