@@ -223,6 +223,12 @@ class AgentNode(Node):
         progress = self._internals.membership.disk.newest.turn_progress
         return progress is not None and progress.step is TurnStep.RETURN and not progress.is_over
 
+    @property
+    def stops_program_first(self) -> bool:
+        """True if the node's turn replaces a broken program, which nothing should start beside."""
+        progress = self._internals.membership.disk.newest.turn_progress
+        return progress is not None and progress.stops_first
+
     async def has_slot_of_operator(self) -> bool:
         """Ask the store whether an operator or a script holds the slot of this node.
 

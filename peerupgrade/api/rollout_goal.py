@@ -19,13 +19,14 @@ from dataclasses import dataclass
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
-from peerupgrade.core.reasons import cluster_reasons, data_reasons, member_reasons
+from peerupgrade.core.reasons import cluster_reasons, data_reasons, member_reasons, rollout_reasons
 
 # A switch may be slow without being wrong; its command has a time limit of its own.
 _ONLY_SLOW = (
     member_reasons.not_confirmed.code,
     member_reasons.still_running.code,
     member_reasons.contraction_stuck.code,  # it hinders no switch
+    rollout_reasons.verify_failed.code,  # neither does this, and an operator has skipped the node
 )
 _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
 _UNVERIFIED = (cluster_reasons.store_unverified.code, member_reasons.not_attached.code)
@@ -40,7 +41,7 @@ class Goal:
     Attributes:
         rollout_id: The id of the rollout, or "" if the cluster has never had one. None stands
             for the rollout that the next current report shows; see `identified`.
-        rolls_back: Whether the nodes should get their previous version back.
+        rolls_back: Whether the nodes should return to the last good release.
     """
 
     rollout_id: str | None

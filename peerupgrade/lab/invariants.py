@@ -553,24 +553,18 @@ def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | 
     return None
 
 
-def has_previous_version(
-    node_id: str, had: Version, member: Member, *, is_readable: bool
+def has_good_release(
+    rollout: Rollout, good: Version, member: Member, *, is_readable: bool
 ) -> str | None:
-    """Check that after a rollback a node serves with exactly the release it had before (S30).
+    """Check that after a rollback a node serves with the release `good`, like all others (S30).
 
-    Return the violation as text, or None.
-
-    Args:
-        node_id: A node on which the upgrade that was rolled back had begun to install the new
-            release.
-        had: The version that the node had before that installation.
-        member: The same node at the end of the rollback.
-        is_readable: Whether the node's installed version can be read, which fails after half an
-            installation.
+    The rollout had begun to install its release on this node. `is_readable` is false if the node's
+    version cannot be read, as after half an installation. Return the violation as text, or None.
     """
-    if not is_readable or not member.installed.is_same_build(had):
-        actual = member.installed if is_readable else "something unreadable"
-        return f"S30: rolled back, but {node_id} has {actual} installed, not {had}"
+    node_id, installed = member.id, member.installed
+    if not is_readable or installed != good or installed.satisfies(rollout.version):
+        actual = installed if is_readable else "something unreadable"
+        return f"S30: rolled back, but {node_id} has {actual} installed, not {good}"
     work = member.turn_progress
     if member.membership is not MembershipState.SERVING or (
         work is not None and work.state is not TurnState.ENDED
@@ -651,7 +645,8 @@ def is_repair(rollout: Rollout, taken: Member, members: Iterable[Member]) -> boo
     if not (rollout.rollback or rollout.downgrade or taken.id in rollout.rolling_back):
         return False
     old = [member for member in members if member.installed < rollout.version]
-    return is_broken(taken) or (bool(old) and all(map(is_broken, old)))
+    fails_requests = taken.process.failed > 0
+    return is_broken(taken) or fails_requests or (bool(old) and all(map(is_broken, old)))
 
 
 def all_have_prepared(

@@ -136,7 +136,7 @@ def test_a_second_rollout_judges_and_rolls_back_what_an_aborted_one_has_left(abo
     again = apply_command(idle, start).rollout
     assert decided(view(*members, rollout=again)) == ("all" if aborted else "nothing")
     back = view(*members, rollout=replace(again, rollback=True))
-    assert names(next_members(back, NOW_MS)) == ["a"] * aborted
+    assert names(next_members(back, NOW_MS)) == ["a"]
 
 
 def test_a_pause_after_too_many_failures_offers_the_way_back():

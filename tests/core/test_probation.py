@@ -98,10 +98,10 @@ def test_the_forecast_includes_it():
     assert forecast_rollout(idle, planned, 5000).ends_at_ms == NOW_MS + 5000 + 60_000
 
 
-def test_a_member_that_was_rolled_back_and_upgraded_by_hand_does_not_hold_it():
+def test_a_member_that_was_rolled_back_and_has_left_does_not_hold_it():
     """Otherwise the raise would wait for the end of the rollout, and the rollout for the raise."""
     returned = replace(TRYING, rolling_back=("a",), skipped=("a",))
-    shown = raising(upgraded("a"), upgraded("b"), floor=V("1.0"), rollout=returned)
+    shown = raising(upgraded("b"), floor=V("1.0"), rollout=returned)
     assert shown.record.rollout_holds_raise
     released = rollout_decision(shown, NOW_MS, ())
     assert released.kind is DecisionKind.ROLLOUT_ADJUSTED

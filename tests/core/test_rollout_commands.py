@@ -52,7 +52,8 @@ def test_a_rollout_starts_once_and_only_if_it_is_needed():
     shown = view(member("a"), member("b", "2.0"), rollout=None)
     request = apply_command(shown, StartRollout(V("2.0"), "ann", "new", Strategy(budget=2)))
     assert (request.revision, request.kind, request.by) == (10, "rollout to 2.0", "ann")
-    assert request.rollout == Rollout("3.11", V("2.0"), "ann", "new", NOW_MS, Strategy(2))
+    begun = Rollout("3.11", V("2.0"), "ann", "new", NOW_MS, Strategy(2), last_good=V("1.0"))
+    assert request.rollout == begun
     without = apply_command(shown, StartRollout(V("2.0"), "ann", skip=("b",)))
     assert without.rollout.skipped == ("b",)
     with pytest.raises(KeyError):
@@ -169,10 +170,10 @@ def test_a_rollback_can_follow_the_end_of_the_rollout_until_the_next_raise():
     assert [(one.node, one.version) for one in given] == [("a", V("1.0"))]
     with pytest.raises(RefusedError, match=r"remove 2\.0 from a: upgrade abort --rollback"):
         apply_command(over, AbortRollout("ann"))
-    with pytest.raises(RefusedError, match=r"remove 2\.0 from a: upgrade abort --rollback"):
+    with pytest.raises(RefusedError, match=r"remove 2\.0 from a, b: upgrade abort --rollback"):
         apply_command(
-            replace(over, members={**over.members, "b": member("b", "1.1")}),
-            StartRollout(V("1.0"), "x"),
+            replace(over, members={"a": drained, "b": member("b", "2.0")}),
+            StartRollout(V("1.5"), "x"),
         )
     risen = view(drained, rollout=None, rollout_end=ended(), acting="2.0")
     assert refused(risen, AbortRollout("ann", rollback=True)) == "acting_risen"
@@ -268,7 +269,7 @@ def test_a_repeated_rollback_says_what_is_left_and_a_late_one_what_was_done():
         apply_command(rolling, AbortRollout("bob", rollback=True))
     work = TurnProgress("3.12", V("1.0"), V("2.0"), TurnStep.UNDRAIN, TurnState.ENDED)
     over = view(member("a", turn_progress=work), rollout=None, rollout_end=ended(rollback=True))
-    with pytest.raises(RefusedError, match="a got the previous version back"):
+    with pytest.raises(RefusedError, match="a got the last good release back"):
         apply_command(over, AbortRollout("bob", rollback=True))
 
 
@@ -390,7 +391,7 @@ def test_a_new_rollout_can_undo_an_aborted_one():
     plan = make_plan(over, PlanRequest(V("1.0"), current_blockers=find_blockers(over, NOW_MS)))
     assert (plan.ok, [one.member.id for one in plan.order]) == (True, ["a"])
     by_hand = view(member("a", "2.0"), member("b"), rollout=None, rollout_end=ended(aborted=True))
-    assert refused(by_hand, StartRollout(V("1.0"), "ann")) == "nothing_to_do"
+    assert apply_command(by_hand, StartRollout(V("1.0"), "ann")).rollout.rollback
 
 
 @pytest.mark.parametrize("budget", ["0", "1001", "101%", "5%\n", "7\n"])
@@ -399,19 +400,13 @@ def test_a_budget_is_a_number_of_nodes_or_a_percentage(budget):
         parse_options({"budget": budget})
 
 
-def test_a_member_that_was_outdated_before_does_not_prevent_the_rollback_of_others():
+def test_a_member_that_was_outdated_before_goes_back_with_the_others():
     late = at(TurnStep.UNDRAIN, TurnState.ENDED, before=V("0.9"))
-    outdated = member("b", "2.0", turn_progress=late)
-    shown = view(brought("a"), outdated, member("c"))
+    shown = view(member("b", "2.0", turn_progress=late), member("c"))
     back = apply_command(shown, AbortRollout("ann", rollback=True)).rollout
-    assert (back.rollback, back.skipped) == (True, ("b",))
-    begun = view(*shown.members.values(), rollout=back)
-    assert next_member(begun, NOW_MS).id == "a"
-    again = view(brought("a"), outdated, rollout=None, rollout_end=ended())
-    assert apply_command(again, AbortRollout("ann", rollback=True)).rollout.skipped == ("b",)
-    assert (
-        refused(view(outdated, member("c")), AbortRollout("ann", rollback=True)) == "acting_risen"
-    )
+    begun = view(*shown.members.values(), rollout=back, slots=["b"])
+    (given,) = rollout_decision(begun, NOW_MS, {"b"}).record.rollout.turns
+    assert (given.node, given.version) == ("b", V("1.0"))
 
 
 def test_nobody_is_asked_to_install_what_was_rolled_back():

@@ -290,7 +290,7 @@ def test_a_program_that_has_just_started_needs_nobody(upgraded):
 
 
 @pytest.mark.parametrize(
-    ("restores", "said"), [(True, "the node gets 1.0 back"), (False, "returns with what it has")]
+    ("restores", "said"), [(True, "the node goes back"), (False, "returns with what it has")]
 )
 def test_an_abandoned_upgrade_says_what_the_node_will_have(restores, said):
     away = member("a", membership=MembershipState.AWAY, turn_progress=at())

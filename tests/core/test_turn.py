@@ -19,12 +19,14 @@ from peerupgrade.core.messages.effects import (
 from peerupgrade.core.messages.inputs import ProgramState, StepOutcome
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.timers import Timers
+from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.rollout.members import version_replaced
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 from tests.core.builders import V, record
+from tests.core.rollouts import ended
 from tests.support.values import replace
 
 TURN = Turn("3.10", "a", V("2.0"), 2000)
@@ -498,13 +500,47 @@ def test_a_program_that_is_too_broken_to_be_told_its_version_fails_in_time():
     assert save.state.turn_progress.state is TurnState.FAILED
 
 
+def fixing(state, step=TurnStep.RESTART, *, given=None, exits=False, takes_over=False, **changes):
+    """A node that had the aborted 1.5, and whose upgrade to 2.0 has failed."""
+    under_way = replace(GIVEN.rollout, last_good=V("1.0"), **changes)
+    if given is not None:
+        under_way = replace(under_way, turns=(replace(under_way.turns[0], **given),))
+    known = replace(GIVEN, rollout=under_way, rollout_end=ended("1.5", aborted=True))
+    failed = TurnProgress("3.10", V("2.0"), V("1.5"), step, TurnState.FAILED, partly_installed=True)
+    made = walker(PersistedState("t", record=known, turn_progress=failed))
+    membership = made.membership
+    membership.view = replace(membership.view, record=known)
+    config = {"installed": V("1.5"), "takes_over": takes_over, "installs": True}
+    membership.config, membership.health = replace(membership.config, **config), state
+    made.prober.supervision = Supervision()
+    made.prober._runs_since_s = None if exits else 0.0
+    saved = [effect for effect in made.reconcile(0.0) if isinstance(effect, Persist)]
+    return saved[0].state.turn_progress if saved else None
+
+
 @pytest.mark.parametrize(
-    ("state", "before"), [(HealthState.HEALTHY, "1.5"), (HealthState.UNHEALTHY, "1.0")]
+    ("state", "stops_first"),
+    [
+        (Health(HealthState.HEALTHY), False),
+        (Health(HealthState.UNHEALTHY), True),
+        (Health(HealthState.UNHEALTHY, by_checks=True), False),
+    ],
 )
-def test_the_rollback_of_a_fix_passes_over_the_broken_release_before_it(state, before):
-    last = TurnProgress("3.5", V("1.5"), V("1.0"), TurnStep.UNDRAIN, TurnState.ENDED)
-    made = walker(PersistedState("t", record=GIVEN, turn_progress=last))
-    made.membership.config = replace(made.membership.config, installed=V("1.5"))
-    made.membership.health = Health(state)
-    _, save = made.reconcile(0.0)
-    assert save.state.turn_progress.before == V(before)
+def test_the_rollback_of_a_fix_passes_over_the_aborted_release_before_it(state, stops_first):
+    back = fixing(state, given={"abandoned": True, "restores": True}, rollback=True)
+    assert (back.version, back.step, back.stops_first) == (V("1.0"), TurnStep.LEAVE, stops_first)
+
+
+def test_a_node_whose_drain_has_failed_is_drained_before_it_goes_back():
+    back = fixing(None, TurnStep.DRAIN, given={"abandoned": True, "restores": True}, rollback=True)
+    assert back.step is TurnStep.DRAIN
+
+
+@pytest.mark.parametrize("step", [TurnStep.INSTALL, TurnStep.RESTART])
+def test_a_failed_takeover_is_undone_once_the_serving_release_is_gone(step):
+    pause = Hold("a", "failed", 1)
+    undone = fixing(None, step, exits=True, takes_over=True, pause=pause)
+    assert (undone.version, undone.is_undoing) == (V("1.0"), True)
+    assert fixing(None, step, takes_over=True, pause=pause) is None  # it still serves
+    assert fixing(None, step, exits=True, takes_over=True) is None  # the master must see it first
+    assert fixing(None, step, exits=True, pause=pause) is None

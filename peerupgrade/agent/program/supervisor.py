@@ -16,7 +16,8 @@ If the agent opens the program's listening sockets (`run_listen`), the program k
 its upgrade, as long as the acting version cannot change. The restart step starts the new release
 beside the old one. Once the new release is healthy, it gets all new connections, and the old one
 finishes its requests and ends. If the upgrade is given up before that, the old release keeps
-serving while the node reinstalls it.
+serving while the node reinstalls it. Only a rollback stops an unhealthy release first, because it
+may be what keeps the good one from becoming healthy.
 
 All processes that the program has started end with it. On Linux, the kernel ends the program if the
 agent is killed, unless the program has changed its user. The next agent adopts a program that is
@@ -301,7 +302,7 @@ class Supervisor:
 
     async def _restart(self, context: TurnContext) -> str | None:
         old = self._run
-        if old is not None and self._goes_on():
+        if old is not None and self._goes_on() and not self._node.stops_program_first:
             versions, variables = await self._read(), self._variables()
             if versions == old.versions and TurnKind.of(context.task) is TurnKind.INSTALL:
                 self._in_turn = True

@@ -360,7 +360,7 @@ class AbortUpgrade(Request, frozen=True, kw_only=True):
     """A request to abort the rollout in progress.
 
     Attributes:
-        rollback: Reinstall the previous version on every upgraded node.
+        rollback: Return every node to the last good release.
         now: Stop the nodes' running upgrade steps instead of waiting for their end.
     """
 

@@ -134,7 +134,7 @@ class AcceptedRollout(Response, frozen=True, kw_only=True):
     """The rollout that a command has started or changed, as the store has accepted it.
 
     Attributes:
-        rollback: Whether it was then returning the nodes to their previous version.
+        rollback: Whether it was then returning the nodes to the last good release.
     """
 
     id: str = ""

@@ -450,18 +450,16 @@ async def skip_(
 @command("upgrade abort", responds="abort_upgrade")
 async def abort(
     *,
-    rollback: Annotated[
-        bool, flag("Reinstall the previous version on every upgraded node.")
-    ] = False,
+    rollback: Annotated[bool, flag("Return every node to the last good release.")] = False,
     now: _Now = False,
     control: Control = DEFAULT_CONTROL,
 ) -> int:
     """End the rollout; nodes that are down come back.
 
-    Every node keeps its installed version. With --rollback, each upgraded node is drained again and
-    gets its previous version back: first the unhealthy nodes, then the others in reverse order. A
+    Every node keeps its installed version. With --rollback, every node that has another release is
+    drained and gets the last good one: first the broken nodes, then the others in reverse order. A
     rollback can also follow an abort or the end of the rollout, until the acting version has risen.
-    If every node has got the new version, an abort also keeps the acting version from rising.
+    The acting version does not rise to an aborted release, even if every node has it.
 
     Examples:
         peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
@@ -641,6 +639,6 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
         yield "paused", once(hold_text(rollout.pause, now_ms))
     if rollout.rollback:
         cause = f", because {once(plain(rollout.cause))}" if rollout.cause else ""
-        yield "rollback", f"the previous version is reinstalled on every node{cause}"
+        yield "rollback", f"every node returns to the last good release{cause}"
     if rollout.phase is RolloutPhase.ABORTED:
         yield "aborted", "it ends once the nodes that are down are back"

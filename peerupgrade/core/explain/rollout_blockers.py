@@ -24,7 +24,7 @@ from peerupgrade.core.model.snapshot import (
     is_below_acting,
 )
 from peerupgrade.core.raising.probation import probation_ends_at_ms
-from peerupgrade.core.raising.undisturbed import failing_requests
+from peerupgrade.core.raising.undisturbed import blamed_members, failing_requests
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.cluster_reasons import requests_fail
@@ -181,14 +181,23 @@ def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iter
 def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return a blocker for each member that is still drained after its upgrade.
 
-    That can outlast the rollout.
+    A member that has returned without passing its verify step gets one, too. Both can outlast the
+    rollout.
     """
     drained = groups.names_where(snapshot, is_drained) - names_in_turn(snapshot)
     not_back = {member.id for member in members_not_back(snapshot)}
+    unverified = groups.names_where(snapshot, _is_unverified) - names_in_turn(snapshot)
     return [
         reasons.drained(member, in_rollback=member.id in not_back)
         for member in groups.by_name(snapshot, drained)
-    ]
+    ] + [reasons.verify_failed(member) for member in groups.by_name(snapshot, unverified)]
+
+
+def _is_unverified(member: Member) -> bool:
+    progress = member.turn_progress
+    if progress is None or not progress.verify_failure:
+        return False
+    return member.installed.is_same_build(progress.version)  # else it was replaced by hand
 
 
 def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
@@ -253,14 +262,21 @@ def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
 def _unhealthy(
     snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness
 ) -> Iterator[Blocker]:
-    """Yield a blocker for each unhealthy member, which says whether it was upgraded."""
+    """Yield a blocker for each failing member, which says whether it was upgraded."""
+    disturbed = blamed_members(snapshot)
+    for member in groups.by_name(snapshot, disturbed.keys() - unhealthy_names(snapshot)):
+        if member.id in upgraded_names(snapshot):
+            why = f"{member.id} {rollout.result_text(member.installed)}, and {disturbed[member.id]}"
+            yield reasons.disturbed_after(member, why, rollout)
+        elif member.id in failed_bystanders(snapshot):
+            yield reasons.unhealthy_beside(member, rollout, disturbed)
     for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
             if member.id in upgraded_names(snapshot):
                 blocker = reasons.unhealthy_after(member, member.health, rollout)
             elif member.id in failed_bystanders(snapshot):
-                blocker = reasons.unhealthy_beside(member, rollout)
+                blocker = reasons.unhealthy_beside(member, rollout, disturbed)
             else:
                 has_slot = member.id in names_in_maintenance(snapshot)
                 blocker = reasons.unhealthy_before(
@@ -277,7 +293,7 @@ def _worse_now(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> list
 
     Resuming the rollout would not help while there are any.
     """
-    troubled = unhealthy_names(snapshot).union(liveness.unreachable)
+    troubled = unhealthy_names(snapshot).union(liveness.unreachable, blamed_members(snapshot))
     if not rollout.phase.goes_forward or not troubled:
         return []
     return groups.by_name(snapshot, troubled & upgraded_names(snapshot))
@@ -292,7 +308,8 @@ def _unreachable_after(
         member.id: why for member, why in failed_after_upgrade(snapshot, liveness.unreachable)
     }
     for member in _worse_now(snapshot, rollout, liveness):
-        if pause is not None and member.id == pause.by and is_healthy(member.health):
+        is_explained = member.id in blamed_members(snapshot) or not is_healthy(member.health)
+        if pause is not None and member.id == pause.by and not is_explained:
             yield reasons.unreachable_after(member, why_failed[member.id], rollout)
 
 

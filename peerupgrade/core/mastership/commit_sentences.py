@@ -19,7 +19,7 @@ _RECORDED = {
     DecisionKind.LOWERED: "the acting version falls to {acting}",
     DecisionKind.SETTLED: "every member has confirmed {acting}",
     DecisionKind.COMPLETED: "nothing is left to do for {acting}",
-    DecisionKind.HOLD_ENDED: "the time of the hold is over",
+    DecisionKind.HOLD_ENDED: "the hold is over",
 }
 # Their inputs say why, in words.
 _WITH_REASON = {
@@ -54,7 +54,7 @@ def _rollout_sentence(kind: DecisionKind, rollout: Rollout) -> str:
         if rollout.kind.keeps_versions:
             return f"Running the task {rollout.task!r} on {names}."
         if turns[0].restores:
-            return f"Rolling {names} back to the previous release."
+            return f"Rolling {names} back to {turns[0].version}."
         return f"Installing {turns[0].version} on {names}, as the next part of the rollout."
     if kind is DecisionKind.PREPARING and rollout.preparing:
         names = join_names([turn.node for turn in rollout.preparing])

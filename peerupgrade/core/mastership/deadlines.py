@@ -13,8 +13,10 @@ from peerupgrade.core.rollout.members import failed_after_upgrade
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import (
     bakes_until_ms,
+    judged_at_ms,
     may_begin_at_ms,
     recovers_until_ms,
+    returns_until_ms,
     soaks_until_ms,
 )
 
@@ -42,7 +44,13 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         record = snapshot.record
         moments += [may_begin_at_ms(record, record.rollout, now_ms), bakes_until_ms(snapshot)]
         moments += [stage_ends_at_ms(snapshot), probation_ends_at_ms(record)]
-        moments += [recovers_until_ms(member) for member, _ in failed_after_upgrade(snapshot)]
+        moments += [
+            judged_at_ms(record.rollout, member) for member, _ in failed_after_upgrade(snapshot)
+        ]
+        restored = (
+            snapshot.members.get(turn.node) for turn in record.rollout.turns if turn.restores
+        )
+        moments += [returns_until_ms(record, member) for member in restored if member]
         moments += [
             recovers_until_ms(snapshot.members[name], record.rollout.turn_ended_at_ms)
             for name in failed_bystanders(snapshot)

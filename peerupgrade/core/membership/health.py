@@ -261,6 +261,11 @@ class Prober:
         """Return why the program is not healthy, even if the store has not been told yet."""
         return self._current_health(now).note
 
+    @property
+    def is_stopped(self) -> bool:
+        """True if the agent runs the program, and no process of it is there."""
+        return self.supervision is not None and self._runs_since_s is None
+
     def is_only_drained(self, now: float) -> bool:
         """True if the program was drained for a planned stop, and is healthy apart from that."""
         return self.newest_note(now) == _DRAINED
@@ -284,7 +289,8 @@ class Prober:
         required |= self._judged[0] is not HealthState.HEALTHY
         # A bake time counts only while the program is healthy (R50).
         required |= self.membership.config.bake_ms > 0
-        return Health(state, note, required, self.restarts)
+        unhealthy = [result for result in results if result[0] is HealthState.UNHEALTHY]
+        return Health(state, note, required, self.restarts, unhealthy == [self._judged])
 
     def _report_change(self, now: float) -> list[Effect]:
         known, health = self.membership.health, self._current_health(now)
@@ -309,6 +315,8 @@ class Prober:
         if known.state is HealthState.HEALTHY:
             # A slot may be waiting for a restart (R29), and a rollout for a successful probe (R64).
             return health.restarts != known.restarts or bool(health.note) != bool(known.note)
+        if health.by_checks != known.by_checks:
+            return True
         return not same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
 
 

@@ -43,12 +43,14 @@ class Health(Struct, frozen=True):
             probe has failed.
         required: Whether the acting version may rise only while the program is healthy (R33).
         restarts: The number of unexpected exits since its agent was started.
+        by_checks: Whether only a measurement makes it unhealthy, so that it may serve most clients.
     """
 
     state: HealthState
     note: str = ""
     required: bool = False
     restarts: int = 0
+    by_checks: Annotated[bool, levels.ANY] = False
 
     @property
     def waits_for(self) -> HealthWait | None:
@@ -73,6 +75,8 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     Attributes:
         failed, answered: How many of its latest requests have failed, and of how many. Both are 0
             unless most of them have (R69).
+        has_just_failed: Whether most requests have failed for a few seconds, which shows an outage
+            before the counts do.
         may_vanish: Whether the process is expected to end without stopping its node, so that this
             is no crash.
         startup_need: Is set while the application is starting, but may be waiting for the upgrade.
@@ -82,6 +86,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     answered: int = 0
     may_vanish: bool = False
     startup_need: StartupNeed | None = None
+    has_just_failed: Annotated[bool, levels.ANY] = False
 
 
 NOTHING_SEEN = ProcessReport()

@@ -55,9 +55,9 @@ class TurnProgress(Struct, frozen=True):
         before: The version that was installed before.
         step, state: The current step and its state.
         attempt: Begins at 1. It grows with each retry of a failed step, and when the node begins to
-            restore its previous version.
+            return to the last good release.
         note: The output of the step, or why it failed.
-        restores: Whether `version` is what the node had before its upgrade in this rollout.
+        restores: Whether the node goes back to `version`, in a rollback or a downgrade.
         partly_installed: Whether an installation has begun and was not completed. Any version may
             be on the disk then, or none, whatever the node reports.
         task: The task, such as `restart`, that runs instead of an installation. The node then keeps
@@ -67,6 +67,9 @@ class TurnProgress(Struct, frozen=True):
             upgrade when the undoing began. Only a further interruption stops the undoing.
         repeated_attempt: The attempt in which an interrupted installation was repeated although its
             version was there already (R66); otherwise 0.
+        stops_first: Whether the running program is stopped before its successor starts, even on a
+            node that lets releases take over. A broken program may hold what its successor needs.
+        verify_failure: Why the verify step has failed, until it has succeeded for some release.
     """
 
     turn: str
@@ -81,6 +84,8 @@ class TurnProgress(Struct, frozen=True):
     task: Annotated[str, levels.TASKS] = ""
     undo_began: Annotated[int | None, levels.ANY] = None
     repeated_attempt: Annotated[int, levels.ANY] = 0
+    stops_first: Annotated[bool, levels.ANY] = False
+    verify_failure: Annotated[str, levels.ANY] = ""
 
     @property
     def kind(self) -> TurnKind:
@@ -131,7 +136,7 @@ class TurnProgress(Struct, frozen=True):
         """True if `installed` is the version that this node upgrade is to reach.
 
         In an upgrade, a version newer than the target also counts. A rollback needs exactly the
-        build that the node had before.
+        build that it installs.
         """
         if self.is_restoring:
             return installed.is_same_build(self.version)
@@ -148,9 +153,8 @@ class Turn(Struct, frozen=True):
         attempt: Grows when an operator retries. A step that failed in an earlier attempt then runs
             again.
         abandoned: Whether the member returns to service without the upgrade.
-        restores: Whether the member gets back the release that it had before its upgrade in this
-            rollout. If `abandoned` is set as well, only the changes made under this order are
-            undone.
+        restores: Whether the member goes back to an earlier release. If `abandoned` is set as well,
+            `version` is the release that was given up, and the member installs the last good one.
         interrupts: How often an operator has asked to end the running step.
         task: The task, such as `restart`, that runs instead of an installation; otherwise "".
     """
@@ -187,12 +191,12 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         skipped: The members that keep their version.
         failed: The members that the rollout itself has skipped after a failure, since it was last
             resumed.
-        rolling_back: The members that return to their previous version because they became
+        rolling_back: The members that return to the last good release because they became
             unhealthy. The acting version cannot rise until the rollout ends.
         pause: While it is set, no node upgrade begins. Running ones continue.
         aborted: Whether the rollout ends as soon as the running node upgrades have ended.
-        rollback: Whether all upgraded members return to their previous version. The acting version
-            cannot rise until the rollout ends.
+        rollback: Whether all members return to the last good release. The acting version cannot
+            rise until the rollout ends.
         cause: Why the rollout is rolled back, if it has decided that itself.
         turns_done, turns_duration_ms: The number and total duration of the node upgrades that were
             completed without a retry.
@@ -209,7 +213,11 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             not healthy at the first turn, or an operator has resumed in spite of them. It is None
             until the first turn, and after a master of an older release has dropped it.
         continues: The id of the aborted rollout of the same version that came before, or "". The
-            members that it has upgraded are judged, and rolled back, as if this one had done so.
+            members that it has upgraded are judged as if this one had done so.
+        last_good: The release that a rollback installs; see `good_release`. It is None in tasks and
+            downgrades, and after a master of an older release has dropped it.
+        failing_before: The members whose failed requests and crashes are not blamed on the new
+            release (R69), for the same reasons as in `excused`. It is None at the same times.
     """
 
     id: str
@@ -239,6 +247,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     task_given_up: Annotated[tuple[str, ...], levels.ANY] = ()
     excused: Annotated[tuple[str, ...] | None, levels.ANY] = None
     continues: Annotated[str, levels.ANY] = ""
+    last_good: Annotated[Version | None, levels.ANY] = None
+    failing_before: Annotated[tuple[str, ...] | None, levels.ANY] = None
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -254,6 +264,12 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             on_probation=self.on_probation,
             lowers_later=self.lowers_later,
         )
+
+    @property
+    def takes_all_back(self) -> bool:
+        """True during a rollback of all members, and during a downgrade that was not aborted."""
+        is_downgrade = self.kind is RolloutKind.DOWNGRADE and self.phase.goes_forward
+        return is_downgrade or self.phase is RolloutPhase.ROLLING_BACK
 
     @property
     def holds_raise(self) -> bool:
@@ -360,6 +376,10 @@ class EndedRollout(Struct, frozen=True):
 
     Attributes:
         all_left_out: Whether every member that it was to change was skipped, or has failed.
+        last_good: The last good release before this rollout.
+        given_up: The releases that this rollout or earlier ones have given up; see `good_release`.
+        was_held: Whether a hold has kept the cluster from rising to such a release. If that hold is
+            gone, an operator has ended it, and the master sets no other.
     """
 
     id: str
@@ -377,6 +397,9 @@ class EndedRollout(Struct, frozen=True):
     downgrade: Annotated[bool, levels.DOWNGRADE_ROLLOUTS] = False
     all_left_out: Annotated[bool, levels.ANY] = False
     continues: Annotated[str, levels.ANY] = ""
+    last_good: Annotated[Version | None, levels.ANY] = None
+    given_up: Annotated[tuple[Version, ...], levels.ANY] = ()
+    was_held: Annotated[bool, levels.ANY] = False
 
     @property
     def kind(self) -> RolloutKind:
@@ -387,6 +410,11 @@ class EndedRollout(Struct, frozen=True):
     def phase(self) -> RolloutPhase:
         """The phase in which the rollout ended: running, rolling back or aborted."""
         return derive_phase(aborted=self.aborted, rollback=self.rollback)
+
+    @property
+    def has_succeeded(self) -> bool:
+        """True if the rollout has installed its release, and was not given up."""
+        return self.phase.goes_forward and not (self.prepare_only or self.all_left_out)
 
     @classmethod
     def of(cls, rollout: Rollout, now_ms: int, *, all_left_out: bool) -> EndedRollout:

@@ -109,7 +109,7 @@ class RolloutPhase(StrEnum):
     PREPARING = "preparing"  # a downgrade that has not lowered the acting version yet
     RUNNING = "running"
     PROBATION = "probation"  # all nodes have the release, whose provisional behaviour is tried
-    ROLLING_BACK = "rolling_back"  # every node gets back what it had before this rollout
+    ROLLING_BACK = "rolling_back"  # every node returns to the last good release
     ABORTED = "aborted"  # it ends with the node upgrades that have begun
 
     @property

@@ -114,6 +114,20 @@ def is_broken(member: Member) -> bool:
     return is_unhealthy(member) or is_drained(member)
 
 
+def fails_requests(member: Member) -> bool:
+    """True if most requests to the member fail (R69). Those of an observer never count."""
+    return member.process.failed > 0 and not member.observes
+
+
+def serves_nobody(member: Member) -> bool:
+    """True if the program is broken in a way that leaves it of no use to its clients.
+
+    A program that has only failed a check, such as its error rate, may still serve most of them.
+    """
+    is_down = is_unhealthy(member) and not (member.health and member.health.by_checks)
+    return is_down or is_drained(member) or fails_requests(member)
+
+
 def holds_acting_version(member: Member) -> bool:
     """True if the member's program keeps the acting version from rising (R33).
 

@@ -45,6 +45,7 @@ from peerupgrade.core.model.record import (
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.abort_hold import with_due_hold
 from peerupgrade.core.raising.bake import bake_after_raise, due_bake, due_level_bake, proven_version
 from peerupgrade.core.raising.blockers import (
     conversion_blockers,
@@ -83,7 +84,8 @@ class DecisionKind(Described):
 
     VERIFIED = "verified", "The store was compared with what the members have persisted."
     FORMED = "formed", "The cluster has chosen its first acting version."
-    HOLD_ENDED = "hold ended", "The time of a hold is over."
+    HOLD_ENDED = "hold ended", "The time of a hold is over, or an aborted release is gone."
+    RAISE_HELD = "raise held", "The acting version must not rise to a release that was given up."
     BEGAN = "upgrade began", "A member has a newer version than the cluster acts at."
     WITHDRAWN = "upgrade withdrawn", "No member has the newer version any longer."
     BAKE_BEGAN = (
@@ -224,6 +226,7 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         return Decision(DecisionKind.STARTED, replace(record, pause=None))
     return (
         _track_upgrade(snapshot, record, now_ms)
+        or _track_abort_hold(snapshot, now_ms)
         or (_continue_raise(snapshot, record, now_ms, knowledge) if record.is_raising else None)
         or _after_raise(snapshot, record, now_ms, knowledge)
         or _begin_raise(snapshot, record, now_ms)
@@ -372,6 +375,15 @@ def _track_upgrade(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Dec
     if gone and highest <= record.acting and not record.is_raising:
         return Decision(DecisionKind.WITHDRAWN, replace(record, upgrade=None), _inputs(snapshot))
     return None
+
+
+def _track_abort_hold(snapshot: FormedSnapshot, now_ms: int) -> Decision | None:
+    record = with_due_hold(snapshot, now_ms)
+    if record is snapshot.record:
+        return None
+    is_held = record.rollout_end is not None and record.rollout_end.was_held
+    kind = DecisionKind.RAISE_HELD if is_held else DecisionKind.HOLD_ENDED
+    return Decision(kind, record, _inputs(snapshot))
 
 
 def _begin_raise(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:

@@ -24,6 +24,7 @@ from peerupgrade.core.data.progress import (
     members_with_hooks,
 )
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
     Member,
@@ -46,12 +47,13 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.raising.startups import startups_before_raise
+from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import data_reasons as data
 from peerupgrade.core.reasons import member_reasons as members
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held
+from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held, still_disturbed
 
 _FAILS_WITHIN_MS = 10_000  # a migration that is simply broken has failed by then
 _RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed switch was given up
@@ -316,6 +318,8 @@ def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
         member = snapshot.members.get(turn.node)
         if member is not None and member.membership is MembershipState.SERVING:
             yield not_judged(turn)
+    for name, seen in blamed_members(snapshot).items():  # mutant: R69 raise
+        yield still_disturbed(snapshot.members[name], seen)
     target = lowest_installed(snapshot) if has_raise_ahead(snapshot) else None
     for member in groups.members_where(snapshot, is_in_doubt):
         progress, serves = member.turn_progress, member.membership is MembershipState.SERVING
@@ -594,7 +598,9 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     older = frozenset[str]().union(*(names for version, names in installed if version < highest))
     left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
     older -= expected
-    aborted = last is not None and last.phase is RolloutPhase.ABORTED and last.version == highest
+    removal = ""
+    if last is not None and is_given_up(record, highest):
+        removal = f"rollback {last.version}" if last.has_succeeded else members.ABORT_ROLLBACK
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     for member in groups.by_name(snapshot, older | standby):
         if is_below_acting(record, member):
@@ -611,7 +617,7 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
                     since_ms,
                     left_out,
                     was_downgraded=downgraded,
-                    was_aborted=aborted,
+                    removal=removal,
                 )
             )
         oldest = min(record.acting, record.data)

@@ -16,10 +16,13 @@ member that was started after a crash soon crashes, too.
 Crashes and failed requests can have causes outside the release, so `bake end` overrules them. A
 health check is the program's own word, and is not overruled. The crashes and failed requests of an
 observer never count, because a command or a job may fail for reasons of its own.
+
+The same evidence stops a rollout before it has reached the next node (`blamed_members`).
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from operator import attrgetter
 
@@ -29,8 +32,8 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Crash, Member, MembershipState, crash_of
 from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.service import holds_acting_version, is_unhealthy
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.service import fails_requests, holds_acting_version, is_unhealthy
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout, once_for_each
 from peerupgrade.core.model.versions import Version
 
 _bake_ms = attrgetter("bake_ms")
@@ -115,12 +118,46 @@ def unready_members(snapshot: Snapshot) -> frozenset[str]:
 
 def failing_requests(snapshot: Snapshot, ignored: AbstractSet[str] = frozenset()) -> str:
     """Say on which members most requests fail, with the counts; "" if there is no such member."""
-    names = groups.names_where(snapshot, _is_failing) - ignored
+    names = groups.names_where(snapshot, fails_requests) - ignored
     if not names:
         return ""
     reports = [snapshot.members[name].process for name in names]
     failed, answered = sum(one.failed for one in reports), sum(one.answered for one in reports)
     return f"{failed} of {answered} requests have failed on {groups.join_members(snapshot, names)}"
+
+
+def disturbed_members(snapshot: Snapshot, oldest: Version) -> dict[str, str]:
+    """Return the members that fail most requests, or keep crashing with `oldest` or newer.
+
+    Each value says what was seen, in words that follow the member's name.
+    """
+    found = {}
+    if snapshot.crashes and (within_ms := bake_ms(snapshot)):
+        crash = _repeated_crash(snapshot, oldest, within_ms)
+        if crash and crash.id in snapshot.members and snapshot.now_ms < crash.at_ms + within_ms:
+            found[crash.id] = "keeps crashing"
+    for member in groups.members_where(snapshot, fails_requests):
+        seen = member.process
+        found[member.id] = f"has failed {seen.failed} of {seen.answered} requests"
+    return found
+
+
+@once_for_each
+def blamed_members(snapshot: Snapshot) -> Mapping[str, str]:
+    """Return the disturbed members that were not disturbed before the present rollout.
+
+    If most members were, the service as a whole has an outage, and nobody is blamed. The rollout
+    may well be its fix.
+    """
+    if not has_rollout(snapshot):
+        return {}
+    rollout = snapshot.record.rollout
+    before = rollout.failing_before
+    if before is None or 2 * len(before) > len(snapshot.members):  # mutant: R69 outage
+        return {}
+    disturbed = disturbed_members(snapshot, rollout.version)  # mutant: R69 rollout
+    unblamed = rollout.skipped_set.union(before) if disturbed else ()
+    return {name: seen for name, seen in disturbed.items() if name not in unblamed}
 
 
 def _repeated_crash(snapshot: Snapshot, oldest: Version, within_ms: int) -> Crash | None:
@@ -144,10 +181,6 @@ def _repeated_crash(snapshot: Snapshot, oldest: Version, within_ms: int) -> Cras
 
 def _has_lapsed(now_ms: int, member: Member) -> bool:
     return member.has_lease_ended(now_ms)
-
-
-def _is_failing(member: Member) -> bool:
-    return member.process.failed > 0 and not member.observes
 
 
 def _is_unhealthy(member: Member) -> bool:

@@ -14,6 +14,8 @@ from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartiti
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
 
+ABORT_ROLLBACK = "upgrade abort --rollback"
+
 
 def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
     """Return a blocker about a member that is not responding, and may be gone for good.
@@ -32,32 +34,32 @@ def older_version(
     not_rolled_back: Sequence[str] = (),
     *,
     was_downgraded: bool = False,
-    was_aborted: bool = False,
+    removal: str = "",
 ) -> Blocker:
     """A member still has an older release.
 
     `highest` is the newest version that any member has. The remedy depends on the cause. After a
     rollback, `not_rolled_back` names the members that were left at the newer release.
     `was_downgraded` says that this member got its release from a downgrade that has not reached all
-    others, and `was_aborted` that the rollout of the newest version was aborted.
+    others. If the newest version was given up, `removal` is the command that removes it.
     """
     action = f"install {highest} on {member.id}"
-    if was_aborted:
+    if removal:
         action = (
-            f"the rollout of {highest} was aborted; to remove that release: peerupgrade upgrade"
-            " abort --rollback; or roll out one that works: peerupgrade upgrade start VERSION"
+            f"{highest} was given up; to remove that release: peerupgrade {removal}; or roll out"
+            " one that works: peerupgrade upgrade start VERSION"
         )
     if not_rolled_back:
         action = (
             "roll out a release that works: peerupgrade upgrade start VERSION; the last rollback"
             f" has left out {join_names(not_rolled_back)}"
         )
-    if was_downgraded:
+    if was_downgraded and not removal:
         action = (
             f"install one version everywhere: peerupgrade rollback {member.installed}; or:"
             f" peerupgrade upgrade start {highest}"
         )
-    if member.ephemeral:
+    if member.ephemeral and not removal:
         action = "let the platform finish its deploy, which must include workers and cron jobs"
     return Blocker(
         older_version.code,
@@ -65,8 +67,8 @@ def older_version(
         since_ms,
         f"{member.id} has {member.installed} installed, the newest version is {highest}",
         action,
-        may_be_gone=not (not_rolled_back or was_downgraded or was_aborted),
-        offers=Offer.ROLLBACK if was_aborted and not member.ephemeral else Offer.NONE,
+        may_be_gone=not (not_rolled_back or was_downgraded or removal),
+        offers=Offer.ROLLBACK if removal == ABORT_ROLLBACK and not member.ephemeral else Offer.NONE,
     )
 
 
@@ -279,8 +281,8 @@ def program_unhealthy(member: Member) -> Blocker:
         remedy = f"wait: a program counts as started after it has run for a while; or {remedy}"
     elif member.turn_progress is not None and member.turn_progress.before < member.installed:
         is_active = member.operating == member.installed
-        back = "rollback" if is_active else "upgrade abort --rollback"
-        remedy += f"; or return to {member.turn_progress.before}: peerupgrade {back}"
+        back = "rollback" if is_active else ABORT_ROLLBACK
+        remedy += f"; or return to the last good release: peerupgrade {back}"
         offers = Offer.NONE if is_active else Offer.ROLLBACK
     return Blocker(
         program_unhealthy.code,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -83,7 +83,7 @@ def how_to_end(rollout: Rollout) -> str:
             skip = "".join(f"; or: peerupgrade upgrade skip {turn.node}" for turn in first)
             if rollout.pause is not None:
                 return f"its rollback is paused; peerupgrade why says how to go on{skip}"
-            return f"wait until every node has its previous version{skip}"
+            return f"wait until every node has the last good release{skip}"
         case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
             if rollout.pause is None:
                 return f"{_WAIT}; to stop it: peerupgrade upgrade abort"
@@ -128,13 +128,18 @@ def not_judged(turn: Turn) -> Blocker:
     return Blocker(baking.code, "", turn.at_ms, evidence, "wait")
 
 
+def still_disturbed(member: Member, seen: str) -> Blocker:
+    """Return the blocker for a node whose failures the rollout must answer before a raise."""
+    return Blocker(baking.code, "", member.health_since_ms, f"{member.id} {seen}", "wait")
+
+
 def _all_go_back(rollout: Rollout) -> bool:
     return rollout.phase is RolloutPhase.ROLLING_BACK or rollout.kind is RolloutKind.DOWNGRADE
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
 def rollback(rollout: Rollout) -> Blocker:
-    """Nodes return to their previous version."""
+    """Nodes return to the last good release."""
     if _all_go_back(rollout):
         action = how_to_end(rollout)
         how = "is in progress" if rollout.kind is RolloutKind.DOWNGRADE else "is being rolled back"
@@ -142,8 +147,8 @@ def rollback(rollout: Rollout) -> Blocker:
     else:
         action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
         evidence = (
-            f"{join_names(rollout.rolling_back)}: rolled back to the previous version; the acting"
-            " version is held until the rollout ends"
+            f"{join_names(rollout.rolling_back)}: rolled back to the last good release; the"
+            " acting version is held until the rollout ends"
         )
     return Blocker(rollback.code, "", rollout.started_at_ms, evidence, action)
 
@@ -264,7 +269,7 @@ def turn_step(
     if stopped and progress.step is TurnStep.RETURN and health is not None and not is_told:
         evidence += f"; by the newest probe it {health_text(health)}"
     if progress.is_abandoned(turn):
-        returns = f"gets {progress.before} back" if turn.restores else "returns with what it has"
+        returns = "goes back" if turn.restores else "returns with what it has"
         evidence += f"; this upgrade was abandoned, and the node {returns}"
     return blocker if evidence is blocker.evidence else replace(blocker, evidence=evidence)
 
@@ -422,6 +427,23 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     )
 
 
+@reason("Roll back, or fix the cause and `peerupgrade restart`.", Trait.MEMBER)
+def verify_failed(member: Member) -> Blocker:
+    """A node has returned to service although its verify step has failed."""
+    progress, name = member.turn_progress, member.id
+    assert progress is not None
+    action = (
+        "roll out a release that works; or fix the cause, and verify again: peerupgrade restart"
+    )
+    return Blocker(
+        verify_failed.code,
+        name,
+        member.changed_at_ms,
+        f"{name} runs {member.installed}, whose verify step has failed: {progress.verify_failure}",
+        action,
+    )
+
+
 def _down(member: Member, evidence: str) -> Blocker:
     name, since_ms = member.id, member.changed_at_ms
     action = f"start {name} again; or: peerupgrade upgrade skip {name}"
@@ -442,7 +464,7 @@ def member_down(member: Member, state: str) -> Blocker:
 
 def not_back(member: Member) -> Blocker:
     """Return the blocker for a member that was rolled back, and is still down."""
-    return _down(member, f"{member.id} has its previous version, {member.installed}, and is down")
+    return _down(member, f"{member.id} has gone back to {member.installed}, and is down")
 
 
 @reason(
@@ -473,9 +495,22 @@ def unhealthy_after(member: Member, health: Health, rollout: Rollout) -> Blocker
     return _with_choices(_unhealthy(unhealthy_after.code, member, health, how, "fix it"), rollout)
 
 
-def bystander_text(member: Member, rollout: Rollout) -> str:
+def disturbed_after(member: Member, why: str, rollout: Rollout) -> Blocker:
+    """Return the blocker for an upgraded member that fails most requests, or keeps crashing."""
+    action = f"see its log; to give up: peerupgrade {abort_command(rollout)}"
+    offers = Offer.ROLLBACK | Offer.SKIP
+    if rollout.pause is not None and rollout.pause.by == member.id:
+        action += f"; if {rollout.version} is not the cause: peerupgrade upgrade resume"
+        offers |= Offer.RESUME
+    action += f"; or: upgrade skip {member.id}"
+    since_ms = member.health_since_ms
+    return Blocker(unhealthy_after.code, member.id, since_ms, why, action, offers=offers)
+
+
+def bystander_text(member: Member, rollout: Rollout, disturbed: Mapping[str, str]) -> str:
     """Say that a member with the old release has failed since the rollout began."""
     note = member.health.note if member.health is not None else ""
+    note = f"it {disturbed[member.id]}" if member.id in disturbed else note
     return (
         f"{member.id} still has {member.installed}, and has become unhealthy since the first node"
         f" got {rollout.version}: {note}"
@@ -486,7 +521,7 @@ def bystander_text(member: Member, rollout: Rollout) -> str:
     "Roll back, and look for a forgotten gate. Or resume, to upgrade the node next.",
     Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING,
 )
-def unhealthy_beside(member: Member, rollout: Rollout) -> Blocker:
+def unhealthy_beside(member: Member, rollout: Rollout, disturbed: Mapping[str, str]) -> Blocker:
     """A program with the old release became unhealthy beside the new one."""
     action = (
         f"if {rollout.version} writes or sends what {member.installed} cannot read, roll it back:"
@@ -497,7 +532,7 @@ def unhealthy_beside(member: Member, rollout: Rollout) -> Blocker:
         action += f"; or upgrade {member.id} next: upgrade resume"
         offers |= Offer.RESUME
     action += f"; or leave it out: upgrade skip {member.id}"
-    evidence, since_ms = bystander_text(member, rollout), member.health_since_ms
+    evidence, since_ms = bystander_text(member, rollout, disturbed), member.health_since_ms
     return Blocker(unhealthy_beside.code, member.id, since_ms, evidence, action, offers=offers)
 
 

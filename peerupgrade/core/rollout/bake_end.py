@@ -16,10 +16,13 @@ from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.raising.bake import baked_level, baked_version
 from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals, valid_bakes
 from peerupgrade.core.raising.undisturbed import (
+    blamed_members,
     failing_requests,
     unhealthy_programs,
     unready_members,
 )
+from peerupgrade.core.rollout.bystanders import overrule_disturbances
+from peerupgrade.core.rollout.changes import lift_pause_of
 from peerupgrade.core.rollout.timing import rollout_bake
 from peerupgrade.errors import RefusedError
 
@@ -60,6 +63,10 @@ def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
         level_bake = replace(level_bake, is_over=True)
     if rollout is not None and of_rollout is not None:
         rollout = replace(rollout, strategy=dataclasses.replace(rollout.strategy, bake_ms=0))
+    if rollout is not None:
+        for name in blamed_members(snapshot):
+            rollout = lift_pause_of(rollout, name)
+        rollout = overrule_disturbances(snapshot, rollout)
     entry = HistoryKind.BAKE_ENDED, command.by, command.reason
     return SetBake(record.revision, bake, *entry, rollout, level_bake, schemas)
 

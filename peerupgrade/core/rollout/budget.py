@@ -14,8 +14,7 @@ from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.rollout_kinds import RolloutKind
-from peerupgrade.core.model.service import is_broken, is_unconfirmed
+from peerupgrade.core.model.service import fails_requests, is_broken, is_unconfirmed
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
@@ -24,6 +23,7 @@ from peerupgrade.core.model.snapshot import (
 from peerupgrade.core.rollout.bystanders import is_old_release_down
 from peerupgrade.core.rollout.members import (
     broken_by_rollout,
+    goes_back,
     impaired_names,
     is_rolling_back,
     names_in_maintenance,
@@ -78,10 +78,10 @@ def turns_in_the_way(
 
 def _is_repair(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
     """True if the member goes back from a release that has broken its program, or all old ones."""
-    rollout = snapshot.record.rollout
-    if not (is_rolling_back(rollout, member) or rollout.kind is RolloutKind.DOWNGRADE):
+    if not goes_back(snapshot.record.rollout, member):
         return False
-    return is_broken(member) or is_old_release_down(snapshot, liveness)  # mutant: R64 repair
+    is_of_no_use = is_broken(member) or fails_requests(member)
+    return is_of_no_use or is_old_release_down(snapshot, liveness)  # mutant: R64 repair
 
 
 def slot_budget(snapshot: RolloutSnapshot, member: Member, liveness: Liveness = ALL_ALIVE) -> int:

@@ -23,13 +23,15 @@ from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import Service, is_unhealthy, service_of
-from peerupgrade.core.model.snapshot import RolloutSnapshot, once_for_each
+from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, once_for_each
+from peerupgrade.core.raising.undisturbed import blamed_members, disturbed_members
 from peerupgrade.core.rollout.members import (
     has_rejected_release,
     is_work_of,
     names_in_maintenance,
     names_in_turn,
     takes_part,
+    unhealthy_names,
     upgraded_names,
 )
 
@@ -41,22 +43,53 @@ def excuse(rollout: Rollout, names: Collection[str]) -> Rollout:
     return replace(rollout, excused=tuple(sort_naturally({*(rollout.excused or ()), *names})))
 
 
+def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
+    """Return an upgrade that gives its first turn, with a note of who is failing already."""
+    if rollout.kind is not RolloutKind.UPGRADE or not rollout.phase.goes_forward:
+        return rollout
+    if rollout.excused is None:
+        rollout = excuse(rollout, unhealthy_names(snapshot))
+    if rollout.failing_before is not None:
+        return rollout
+    record = snapshot.record
+    failing = groups.names_where(snapshot, _has_just_failed).union(
+        disturbed_members(snapshot, record.acting)
+    )
+    # A release that was given up explains its own failures, if the other members do without any.
+    rejected = groups.names_where(snapshot, has_rejected_release, record)
+    is_explained = failing <= rejected and len(rejected) < len(snapshot.members)
+    return replace(rollout, failing_before=() if is_explained else tuple(sort_naturally(failing)))
+
+
+def _has_just_failed(member: Member) -> bool:
+    return member.process.has_just_failed
+
+
+def overrule_disturbances(snapshot: Snapshot, rollout: Rollout) -> Rollout:
+    """Return the rollout after an operator has said that its release has not disturbed anybody."""
+    if not (blamed := blamed_members(snapshot)):
+        return rollout
+    names = sort_naturally({*(rollout.failing_before or ()), *blamed})
+    return replace(rollout, failing_before=tuple(names))
+
+
 @once_for_each
 def failed_bystanders(snapshot: RolloutSnapshot) -> frozenset[str]:
-    """Return the bystanders that are unhealthy while another member has or gets the new release."""
+    """Return the bystanders that fail while another member has or gets the new release."""
     rollout = snapshot.record.rollout
     if rollout.excused is None or not (rollout.turns or upgraded_names(snapshot)):
         return frozenset()
-    failed = groups.names_where(snapshot, _fails_untouched, groups.record_without_turns(snapshot))
-    in_service = failed - names_in_turn(snapshot) - names_in_maintenance(snapshot)
-    return in_service.difference(rollout.excused)  # mutant: R65
+    unhealthy = groups.names_where(snapshot, is_unhealthy).difference(rollout.excused)
+    failed = unhealthy.union(blamed_members(snapshot))
+    if failed:
+        failed &= groups.names_where(snapshot, _is_untouched, groups.record_without_turns(snapshot))
+    return failed - names_in_turn(snapshot) - names_in_maintenance(snapshot)  # mutant: R65
 
 
-def _fails_untouched(record: RolloutRecord, member: Member) -> bool:
+def _is_untouched(record: RolloutRecord, member: Member) -> bool:
     rollout = record.rollout
     return (
-        is_unhealthy(member)
-        and takes_part(member)
+        takes_part(member)
         and member.id not in rollout.skipped_set
         and not member.installed.satisfies(rollout.version)
         and not has_rejected_release(record, member)
@@ -70,7 +103,8 @@ def has_other_explanation(rollout: Rollout, bystander: Member) -> bool:
     If the old release was failing on another node already, the new one may be its fix, which must
     not be rolled back. A node that has started since the rollout began may never have worked.
     """
-    return bool(rollout.excused) or bystander.joined_at_ms > rollout.started_at_ms
+    has_failed = rollout.excused or rollout.failing_before
+    return bool(has_failed) or bystander.joined_at_ms > rollout.started_at_ms
 
 
 def is_old_release_down(snapshot: RolloutSnapshot, liveness: Liveness) -> bool:

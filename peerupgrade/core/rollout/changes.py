@@ -24,34 +24,9 @@ def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Tu
     Args:
         turn: The master's order for the node upgrade.
         now: Whether to interrupt the running step.
-        restores: Whether the member first reinstalls its previous release, if the upgrade has
-            already replaced that release.
+        restores: Whether the member first returns to the last good release.
     """
     return replace(turn, abandoned=True, interrupts=turn.interrupts + now, restores=restores)
-
-
-def roll_back_all(rollout: Rollout, *, now: bool = False, keep: Collection[str] = ()) -> Rollout:
-    """Turn a rollout into the rollback of every upgraded member, except those in `keep`.
-
-    A skipped member is rolled back as well, if the rollout had already changed its release.
-    Rollbacks that have begun continue. With `now`, the running steps of upgrades are interrupted.
-    """
-    turns = tuple(
-        abandon_turn(turn, now=now, restores=turn.node not in keep)
-        if _upgrades(rollout, turn)
-        else turn
-        for turn in rollout.turns
-    )
-    left = replace(
-        rollout, turns=turns, pause=None, skipped=tuple(keep), failed=(), rolling_back=()
-    )
-    left = replace(left, preparing=(), prepare_only=False, on_probation=False)
-    return replace(left, rollback=True, aborted=False)  # mutant: command back
-
-
-def _upgrades(rollout: Rollout, turn: Turn) -> bool:
-    """True if the order `turn` was given to upgrade a member, rather than to roll it back."""
-    return turn.version == rollout.version and (turn.abandoned or not turn.restores)
 
 
 def skip_member(
@@ -60,7 +35,7 @@ def skip_member(
     """Return the rollout with a member left out, giving up that member's upgrade if it has begun.
 
     With `now`, the running step of that upgrade is interrupted. With `restores`, the member first
-    gets its previous version back.
+    returns to the last good release.
 
     Raises:
         UnknownMemberError: There is no such member.

@@ -22,10 +22,11 @@ from peerupgrade.core.messages.requests import (
     SetRollout,
 )
 from peerupgrade.core.model import levels
+from peerupgrade.core.model.good_release import good_release, is_too_late
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.names import join_names, sort_naturally
+from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
@@ -43,10 +44,11 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgra
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
+from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons.rollout_reasons import abort_command, how_to_end, in_progress
 from peerupgrade.core.refusals import ephemeral_error, version_message
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
-from peerupgrade.core.rollout.bystanders import excuse, failed_bystanders
+from peerupgrade.core.rollout.bystanders import excuse, failed_bystanders, overrule_disturbances
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     changes_of,
@@ -55,7 +57,6 @@ from peerupgrade.core.rollout.changes import (
     leave_out,
     lift_pause_of,
     replace_turn,
-    roll_back_all,
     skip_member,
     take_in,
     with_rollout,
@@ -65,15 +66,15 @@ from peerupgrade.core.rollout.members import (
     are_all_left_alone,
     changed_members,
     failed_after_upgrade,
-    has_version_back,
+    is_work_of,
     lacks_release,
     nodes_left,
-    passed_by_raise,
     pending_members,
     takes_part,
-    target_version,
+    version_before,
 )
 from peerupgrade.core.rollout.preparation import failed_preparations, retry_preparations
+from peerupgrade.core.rollout.rollback import roll_back_all, with_last_good
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
 from peerupgrade.errors import RefusedError
@@ -164,7 +165,7 @@ class AbortRollout(Struct, frozen=True):
     Nodes that are being upgraded return to service with the version that they have.
 
     Attributes:
-        rollback: Whether to return all upgraded nodes to their previous version. This also works
+        rollback: Whether to return all nodes to the last good release. This also works
             after an abort, and after the rollout has ended.
         now: Whether to interrupt the running steps instead of waiting for their end.
     """
@@ -256,14 +257,13 @@ def _roll_back_ended(
             hint=f"to install a newer release: {hint}; to complete the downgrade: peerupgrade"
             f" rollback {last.version}",
         )
-    rollback = _as_rollback(last, command, snapshot.now_ms)
-    keep = _not_restorable(snapshot, record, rollback)
-    rollback = roll_back_all(rollback, keep=keep)
+    rollback = _as_rollback(snapshot, last, command)
+    _check_not_too_late(snapshot, rollback)
     if not pending_members(with_rollout(snapshot, rollback)):
         back = [member.id for member in changed_members(snapshot, rollback)]
         raise RefusedError(
             f"no node has {last.version} from the last rollout"
-            + (f": {join_names(back)} got the previous version back" if back else ""),
+            + (f": {join_names(back)} got the last good release back" if back else ""),
             rule=Rule.NOTHING_TO_ROLL_BACK,
             hint="peerupgrade members lists the installed versions",
         )
@@ -271,11 +271,12 @@ def _roll_back_ended(
 
 
 def _as_rollback(
-    last: EndedRollout, command: StartRollout | _RolloutCommand, now_ms: int
+    snapshot: FormedSnapshot, last: EndedRollout, command: StartRollout | _RolloutCommand
 ) -> Rollout:
     """Build a rollout that rolls back `last`, a rollout that has already ended."""
-    again = Rollout(last.id, last.version, command.by, command.reason, now_ms)
-    return roll_back_all(replace(again, continues=last.continues))
+    again = Rollout(last.id, last.version, command.by, command.reason, snapshot.now_ms)
+    again = replace(again, continues=last.continues, last_good=last.last_good, skipped=last.skipped)
+    return roll_back_all(snapshot, again)
 
 
 def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
@@ -286,7 +287,7 @@ def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
     last = record.rollout_end
     if last is None or not last.kind.can_be_rolled_back:
         return ""
-    left = pending_members(with_rollout(snapshot, _as_rollback(last, AbortRollout(""), 0)))
+    left = pending_members(with_rollout(snapshot, _as_rollback(snapshot, last, AbortRollout(""))))
     names = join_names([member.id for member in left])
     return f"; or remove {last.version} from {names}: upgrade abort --rollback" if left else ""
 
@@ -391,8 +392,8 @@ def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
 def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout) -> Rollout:
     """Build the rollout for an operator's command without checking that it is allowed.
 
-    If the last rollout has left a newer version on some nodes, and all others have the requested
-    one, the new rollout is a rollback of the last one.
+    If the command names the last good release, and some nodes have more than that, the new rollout
+    is a rollback of the last one.
 
     Raises:
         UnknownMemberError: The command asks to skip a node that is not a member.
@@ -406,22 +407,23 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
         is_again = last is not None and last.version == command.version > record.acting
         if last and is_again and last.phase is RolloutPhase.ABORTED and not command.prepare_only:
             rollout = replace(rollout, continues=last.continues or last.id)
-    return replace(leave_out(snapshot, rollout, command.skip), strategy=command.strategy)
+    rollout = with_last_good(snapshot, leave_out(snapshot, rollout, command.skip))
+    return replace(rollout, strategy=command.strategy)
 
 
 def _rollback_to(
-    snapshot: FormedSnapshot, record: ClusterRecord, command: StartRollout
+    snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
 ) -> Rollout | None:
-    version, members = command.version, filter(takes_part, snapshot.members.values())
     last = record.rollout_end
-    if last is None:
+    if last is None or not last.kind.can_be_rolled_back:
         return None
-    rollback = _as_rollback(last, command, snapshot.now_ms)
-    returning = pending_members(with_rollout(snapshot, rollback))
-    names = {member.id for member in returning}
-    all_return = all(member.id in names or member.installed == version for member in members)
-    same = all(target_version(rollback, member) == version for member in returning)
-    return rollback if returning and all_return and same else None
+    rollback = _as_rollback(snapshot, last, command)
+    good = good_release(record, rollback)
+    has_more = any(
+        member.installed >= good or is_work_of(rollback, member.turn_progress)
+        for member in pending_members(with_rollout(snapshot, rollback))
+    )
+    return rollback if has_more and good == command.version else None
 
 
 def _check_supported(
@@ -475,7 +477,7 @@ def _change(
 def _already_aborted(rollout: Rollout) -> RefusedError:
     down = join_names([turn.node for turn in rollout.turns])
     ends = f"it ends when {down} is back" if down else "it ends in a moment"
-    restore = "; to restore the previous versions: upgrade abort --rollback"
+    restore = "; to return to the last good release: upgrade abort --rollback"
     restore = restore if rollout.kind.can_be_rolled_back else ""
     return RefusedError(
         f"{rollout.title} is aborted already: {ends}",
@@ -530,9 +532,9 @@ def _abort(
             hint="to end it: peerupgrade upgrade abort",
         )
     if command.rollback:
-        keep = _not_restorable(snapshot, snapshot.record, rollout)
-        back = roll_back_all(rollout, now=command.now, keep=keep)
-        if back == rollout:
+        back = roll_back_all(snapshot, rollout, now=command.now)
+        _check_not_too_late(snapshot, back)
+        if back == with_last_good(snapshot, rollout):
             raise _already_rolling_back(snapshot, rollout)
         return back, HistoryKind.ROLLED_BACK
     match rollout.phase:
@@ -553,35 +555,24 @@ def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
         f"the rollout to {rollout.version} is being rolled back already; nodes left:"
         f" {nodes_left(snapshot) or 'none'}",
         rule=Rule.ROLLING_BACK,
-        hint="wait until every node has its previous version; to stop it: upgrade pause; to leave a"
-        " node at its version: upgrade skip NODE",
+        hint="wait until every node has the last good release; to stop it: upgrade pause; to leave"
+        " a node at its version: upgrade skip NODE",
     )
 
 
-def _not_restorable(snapshot: Snapshot, record: FormedRecord, rollout: Rollout) -> tuple[str, ...]:
-    """Return the members that a rollback must leave at the new version.
-
-    Their previous version is below the acting version, so they could not serve with it.
-
-    Raises:
-        RefusedError: There are such members, and all others need no rollback.
-    """
-    changed = changed_members(snapshot, rollout)
-    behind = {
-        member.id: passed
-        for member in changed
-        if (passed := passed_by_raise(record, rollout, [member])) is not None
-    }
-    others = (member for member in changed if member.id not in behind)
-    if behind and all(has_version_back(rollout, member) for member in others):  # mutant: turn risen
-        member, earlier = next(iter(behind.values()))
+def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
+    """Refuse to roll back members whose release has become the acting version."""
+    record, changed = snapshot.record, changed_members(snapshot, rollback)
+    if changed and is_too_late(record, rollback):  # mutant: turn risen
+        earlier = version_before(rollback, changed[0])
+        if rollback.last_good is not None and rollback.last_good < record.acting:
+            earlier = rollback.last_good
         raise RefusedError(
-            f"{member.id} had {earlier}, but the cluster now acts at {record.acting}",
+            f"{changed[0].id} had {earlier}, but the cluster now acts at {record.acting}",
             rule=Rule.ACTING_RISEN,
             hint="roll out a newer version instead; or, once no rollout is in progress, check the"
             f" data and return: peerupgrade rollback {earlier}",
         )
-    return tuple(sort_naturally(behind))
 
 
 def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
@@ -600,13 +591,17 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
                 rule=Rule.TURN_STOPPED,
                 hint=f"peerupgrade upgrade retry {turn.node}, or upgrade skip {turn.node}",
             )
+    paused_by, bystanders = rollout.pause.by, failed_bystanders(snapshot)
+    if paused_by in blamed_members(snapshot):  # the operator has chosen to go on all the same
+        rollout = overrule_disturbances(snapshot, rollout)
+        snapshot = with_rollout(snapshot, rollout)
     for member, why in failed_after_upgrade(snapshot) if rollout.phase.is_careful else ():
         raise RefusedError(
             why,
             rule=Rule.UNHEALTHY,
             hint=f"fix it, or: peerupgrade upgrade skip {member.id}, or {abort_command(rollout)}",
         )
-    if rollout.pause.by in (bystanders := failed_bystanders(snapshot)):
+    if paused_by in bystanders:
         rollout = excuse(rollout, bystanders)  # the operator has chosen to upgrade them
     failed = failed_preparations(snapshot, rollout)
     resumed = replace(retry_preparations(rollout, failed, snapshot.now_ms), pause=None, failed=())
@@ -625,6 +620,8 @@ def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
     is_left_out = turn is None and node in rollout.failed and not is_aborted
     if is_left_out and node not in pending:  # else it is rolled back
         return take_in(rollout, node)
+    if turn is None and node in pending and (lifted := lift_pause_of(rollout, node)) != rollout:
+        return lifted  # it has undone its failed upgrade by itself (R43)
     progress = turn_progress(snapshot.members.get(node), turn) if turn is not None else None
     if turn is None or progress is None or not is_stopped(progress, turn):
         check_member(snapshot, rollout, node)

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
 from peerupgrade.core.model import levels
+from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
@@ -98,14 +99,14 @@ def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowng
         RefusedError: One of the command's options would have no effect.
         UnknownMemberError: The command asks to skip a node that is not a member.
     """
-    version = _build_before(snapshot, command.version)
+    version = _build_before(snapshot, record, command.version)
     rollout = Rollout(record.next_id, version, command.by, command.reason, snapshot.now_ms)
     rollout = replace(rollout, strategy=command.strategy, downgrade=True)
     check_has_effect(rollout, changes_of(command.strategy))
     return leave_out(snapshot, rollout, command.skip)
 
 
-def _build_before(snapshot: Snapshot, version: Version) -> Version:
+def _build_before(snapshot: Snapshot, record: ClusterRecord, version: Version) -> Version:
     """Return the exact build of `version` that members had before their last upgrade.
 
     A build is a suffix such as `+g1a2b`. `version` is returned unchanged if it already names a
@@ -115,7 +116,8 @@ def _build_before(snapshot: Snapshot, version: Version) -> Version:
         return version
     last = (member.turn_progress for member in snapshot.members.values())
     replaced = (progress.before for progress in last if progress is not None)
-    return next((before for before in replaced if before == version), version)
+    builds = (before for before in replaced if before == version)
+    return next((build for build in builds if not is_given_up(record, build)), version)
 
 
 def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obstacle]:

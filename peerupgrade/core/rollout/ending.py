@@ -6,11 +6,15 @@ import dataclasses
 
 from msgspec.structs import replace
 
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import good_release, is_too_late
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.record import ClusterRecord, Downgrade, FormedRecord
+from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
+from peerupgrade.core.raising.abort_hold import abort_hold, held_release
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.raising.blockers import (
     has_raise_ahead,
@@ -30,6 +34,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.preparation import has_prepared, unprepared_names
 from peerupgrade.core.rollout.progress import outcome
+from peerupgrade.core.rollout.rollback import given_up_after
 from peerupgrade.core.rollout.timing import is_baking
 
 
@@ -52,7 +57,7 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
         case RolloutPhase.ROLLING_BACK:
             if pending_names(snapshot) or members_not_back(snapshot):  # mutant: R40 serve
                 return None
-            return _end(snapshot, rollout, now_ms)
+            return _end(snapshot, _with_remains(snapshot, rollout), now_ms)
         case RolloutPhase.ABORTED:
             return _end(snapshot, rollout, now_ms)
 
@@ -94,7 +99,7 @@ def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
     """
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
-    return not failed_after_upgrade(snapshot)
+    return not failed_after_upgrade(snapshot) and not members_not_back(snapshot)
 
 
 def _begin_probation(
@@ -121,9 +126,9 @@ def _after_probation(
     """Return the decision that ends a rollout that is on probation; None if it is too early.
 
     The rollout ends once the acting version has risen. There is one special case: the acting
-    version cannot rise while the rollout lists members as rolled back. If operators have since
-    upgraded those members by hand, the rollout and the acting version would wait for each other
-    forever. The decision then is to empty that list.
+    version cannot rise while the rollout lists members as rolled back. If those members have since
+    left, the rollout and the acting version would wait for each other forever. The decision then is
+    to empty that list.
     """
     if not has_raise_ahead(snapshot):
         return _end(snapshot, rollout, now_ms) if _are_all_well(snapshot, rollout) else None
@@ -133,12 +138,29 @@ def _after_probation(
     return changed(DecisionKind.ROLLOUT_ADJUSTED, record, released, f"{names}: rollback over")
 
 
+def _with_remains(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
+    """Return a rollback that has done all it can, changed so that it claims no more than that.
+
+    It cannot replace ephemeral members, nor undo a raise that the store had lost for a while.
+    """
+    record = snapshot.record
+    if is_too_late(record, rollout) and upgraded_names(snapshot):
+        return replace(rollout, rollback=False, aborted=True)
+    good = good_release(record, rollout)
+    newer = (names for version, names in groups.by_installed(snapshot) if version > good)
+    return replace(rollout, skipped=tuple(sort_naturally(rollout.skipped_set.union(*newer))))
+
+
 def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     record = snapshot.record
-    why_held = _reason_to_hold(snapshot, record, rollout)
-    if why_held and record.hold is None:  # mutant: R41 end
-        record = replace(record, hold=Hold(rollout.by, why_held, now_ms))
     end = EndedRollout.of(rollout, now_ms, all_left_out=_are_all_left_out(snapshot, rollout))
+    if not rollout.kind.keeps_versions:
+        end = replace(end, given_up=given_up_after(snapshot, rollout))
+        if end.has_succeeded and held_release(record) == rollout.version:
+            record = replace(record, hold=None)
+    hold = _due_hold(snapshot, rollout, now_ms)
+    if hold is not None and record.hold is None:  # mutant: R41 end
+        record, end = replace(record, hold=hold), replace(end, was_held=bool(end.given_up))
     skipped = f", without {for_history(rollout.skipped)}" if rollout.skipped else ""
     how = f"{_goal(rollout)}{skipped}, {outcome(end)}"
     # A task is kept apart, because the last upgrade can still be rolled back after it.
@@ -146,29 +168,28 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     return Decision(DecisionKind.ROLLOUT_ENDED, replace(record, rollout=None, **last), how)
 
 
-def _reason_to_hold(snapshot: FormedSnapshot, record: FormedRecord, rollout: Rollout) -> str:
-    """Return why the acting version must be kept from rising after a rollout ends; or "".
+def _due_hold(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Hold | None:
+    """Return the hold that keeps the acting version from rising after a rollout ends; or None.
 
     An example is a rollout that was aborted after every node had got the new release.
     """
     match rollout.kind:
         case RolloutKind.DOWNGRADE:
-            if rollout.version >= record.acting and has_raise_ahead(snapshot):
-                # If a program refuses the older version, giving up means returning to the newer.
+            # Otherwise it has not lowered the acting version, or a node keeps that down.
+            would_rise = rollout.version >= snapshot.record.acting and has_raise_ahead(snapshot)
+            # If a program refuses the older version, giving up means returning to the newer.
+            if would_rise and not is_switch_refused(snapshot):
                 never = f"{rollout.title} has ended before any node had {rollout.version}"
-                return "" if is_switch_refused(snapshot) else never
-            return ""  # it has not lowered the acting version, or a node keeps that down
+                return Hold(rollout.by, never, now_ms)
+            return None
         case RolloutKind.UPGRADE:
             # A raise cannot be undone, and the abort has ended the checks and the bake time.
             is_aborted = rollout.phase is RolloutPhase.ABORTED  # mutant: R46 abort
             if is_aborted and changed_members(snapshot, rollout) and may_have_raise_ahead(snapshot):
-                return (
-                    f"{rollout.title} was aborted after it had reached every node; to remove"
-                    " that release instead: peerupgrade upgrade abort --rollback"
-                )
-            return ""
+                return abort_hold(rollout.version, rollout.by, now_ms)
+            return None
         case RolloutKind.PREPARATION | RolloutKind.RESTART | RolloutKind.TASK:
-            return ""
+            return None
 
 
 def _are_all_left_out(snapshot: Snapshot, rollout: Rollout) -> bool:

@@ -8,14 +8,16 @@ from msgspec.structs import replace
 
 from peerupgrade.core.liveness.verdicts import Liveness, failed_names
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import is_too_late
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.service import is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
+from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons.rollout_reasons import bystander_text
 from peerupgrade.core.rollout.bystanders import (
     failed_bystanders,
@@ -25,21 +27,23 @@ from peerupgrade.core.rollout.bystanders import (
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     replace_turn,
-    roll_back_all,
     skip_member,
 )
 from peerupgrade.core.rollout.decisions import changed, paused_by
 from peerupgrade.core.rollout.members import (
-    changed_members,
+    awaiting_repair,
     failed_after_upgrade,
     is_rolling_back,
-    passed_by_raise,
+    names_in_maintenance,
     pending_names,
     running_turns,
     upgraded_names,
 )
-from peerupgrade.core.rollout.timing import recovers_until_ms
+from peerupgrade.core.rollout.preparation import is_available
+from peerupgrade.core.rollout.rollback import roll_back_all, with_last_good
+from peerupgrade.core.rollout.timing import judged_at_ms, recovers_until_ms, returns_until_ms
 from peerupgrade.core.rollout.turns import (
+    is_stopped,
     turn_progress,
     turn_text,
 )
@@ -53,7 +57,7 @@ def handle_unhealthy(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness)
     return (
         _handle_failed_after_upgrade(snapshot, now_ms, failed_names(snapshot, liveness))
         or _handle_failed_bystander(snapshot, now_ms, liveness)
-        or _stop_awaiting_health(snapshot, liveness)
+        or _go_on_going_back(snapshot, now_ms, liveness)
     )
 
 
@@ -97,11 +101,13 @@ def _handle_failed_after_upgrade(
     """
     record = snapshot.record
     rollout = record.rollout
+    if rollout.kind is RolloutKind.DOWNGRADE and (rollout.turns or awaiting_repair(snapshot)):
+        return None  # the newer release may be what makes the older one fail
     on_probation = rollout.phase is RolloutPhase.PROBATION
     troubled = [  # mutant: turn moment
         (member, why)
         for member, why in failed_after_upgrade(snapshot, failed)
-        if member.id in failed or on_probation or now_ms >= recovers_until_ms(member)
+        if member.id in failed or on_probation or now_ms >= judged_at_ms(rollout, member)
     ]
     if not troubled or not rollout.phase.goes_forward:
         return None
@@ -134,7 +140,7 @@ def _handle_failed_bystander(
     if not failed or not upgraded_names(snapshot):
         return None
     member = min(failed, key=lambda member: has_other_explanation(rollout, member))
-    why, rollback = bystander_text(member, rollout), None
+    why, rollback = bystander_text(member, rollout, blamed_members(snapshot)), None
     # Rolling back one node is no choice here, because nothing tells which has done the harm.
     wants_rollback = rollout.strategy.on_unhealthy is OnUnhealthy.ALL
     if wants_rollback and not has_other_explanation(rollout, member):
@@ -144,24 +150,38 @@ def _handle_failed_bystander(
     return paused_by(record, rollout, member.id, why, now_ms)
 
 
-def _stop_awaiting_health(snapshot: RolloutSnapshot, liveness: Liveness) -> Decision | None:
-    """Return the decision to go on with a rollback although a restored node is unhealthy; or None.
+def _go_on_going_back(
+    snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
+) -> Decision | None:
+    """Return the decision to stop waiting for a node that fails with the good release; or None.
 
-    If the new release breaks the old one, that node cannot recover before the others are rolled
-    back. It ends its turn drained, and gets work again by itself once it is healthy.
+    The bad release may have broken something that all nodes share, or send what the good one cannot
+    read. Then no node recovers before the last has gone back (R64). So the node ends its turn
+    drained, and gets work again by itself once it is healthy. That is done only to make way for a
+    repair, and only after the node has had its usual time to start, because it may be needed for a
+    quorum.
     """
     record = snapshot.record
-    if not is_old_release_down(snapshot, liveness) or not pending_names(snapshot):
+    rollout = record.rollout
+    waiting = awaiting_repair(snapshot)
+    if is_old_release_down(snapshot, liveness):
+        waiting |= pending_names(snapshot) & upgraded_names(snapshot)
+    following = map(snapshot.members.__getitem__, waiting - names_in_maintenance(snapshot))
+    if rollout.pause or not any(is_available(record, member, liveness) for member in following):
         return None
-    for turn in record.rollout.turns:
-        progress = turn_progress(snapshot.members.get(turn.node), turn)
-        is_back = (
-            progress is not None and progress.is_restoring and progress.step is TurnStep.RETURN
-        )
+    for turn in rollout.turns:
+        member = snapshot.members.get(turn.node)
+        progress = turn_progress(member, turn)
+        if member is None or progress is None or not (turn.restores and progress.is_restoring):
+            continue
+        has_failed = is_stopped(progress, turn) and progress.state is TurnState.FAILED
+        stays_unhealthy = is_unhealthy(member) and now_ms >= returns_until_ms(record, member)
         # mutant: R65 back
-        if turn.restores and is_back and is_unhealthy(snapshot.members[turn.node]):
-            going_on = replace_turn(record.rollout, abandon_turn(turn))
-            why = f"{turn.node} fails like all nodes with its release, and stays drained for now"
+        if (has_failed and progress.step in _TRY_RELEASE) or (
+            stays_unhealthy and progress.step is TurnStep.RETURN and not progress.is_over
+        ):
+            going_on = replace_turn(rollout, abandon_turn(turn))
+            why = f"{turn.node} does not work with {progress.version} yet, so the next node follows"
             return changed(DecisionKind.ROLLOUT_ADJUSTED, record, going_on, why)
     return None
 
@@ -178,11 +198,11 @@ def _roll_back(
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
     if not rollout.kind.can_be_rolled_back:
         return None
-    members = changed_members(snapshot, rollout) if wanted is OnUnhealthy.ALL else [member]
-    if passed_by_raise(record, rollout, members) is not None:
+    rollout = with_last_good(snapshot, rollout)
+    if is_too_late(record, rollout):
         return None
     if wanted is OnUnhealthy.ALL:
-        back = replace(roll_back_all(rollout), cause=why)
+        back = replace(roll_back_all(snapshot, rollout), cause=why)
         return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, why + RollbackScope.ALL)
     if wanted is OnUnhealthy.NODE:
         back = _leave_out(snapshot, rollout, member.id, restores=True)
@@ -196,7 +216,7 @@ def _leave_out(
 ) -> Rollout:
     """Return the rollout with a member skipped because its upgrade has failed.
 
-    With `restores`, the member first gets its previous version back.
+    With `restores`, the member first returns to the last good release.
     """
     skipped = skip_member(snapshot, rollout, node, restores=restores)
     return replace(skipped, failed=tuple(dict.fromkeys((*rollout.failed, node))))

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import good_release, is_given_up, is_too_late, way_back
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
 from peerupgrade.core.model.record import FormedRecord, RolloutRecord
@@ -24,6 +25,7 @@ from peerupgrade.core.model.service import (
     is_in_doubt,
     is_unconfirmed,
     is_unhealthy,
+    serves_nobody,
 )
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
@@ -32,6 +34,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.undisturbed import blamed_members
 
 _LABEL, _LAST = "upgrade", "last"
 _DECIMAL = re.compile(r"[0-9]{1,15}(\.[0-9]{1,15})?")
@@ -143,21 +146,19 @@ def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
     if is_left_out or not needs_turn(record, rollout, member):
         return None
     if rollout.phase is RolloutPhase.ROLLING_BACK:  # in reverse order
-        return member.id == record.master, upgrade_number(rollout, member)
+        is_behind = member.installed < good_release(record, rollout)
+        return is_behind, member.id == record.master, upgrade_number(rollout, member)
     # mutant: R64 rejected
     is_suspect = has_rejected_release(record, member) and not is_last(member)
     return not rolls_back_alone, not is_suspect, _rank(member, record.master, rollout.strategy)
 
 
 def has_rejected_release(record: RolloutRecord, member: Member) -> bool:
-    """True if this upgrade follows one that was given up, whose release the member still has.
+    """True if an upgrade finds the member with a release that was given up.
 
     Its program may be broken although it counts as healthy, because checks end with their rollout.
     """
-    last = record.rollout_end
-    if last is None or last.phase.goes_forward or member.installed != last.version:
-        return False
-    return last.kind is record.rollout.kind is RolloutKind.UPGRADE and last.version > record.acting
+    return record.rollout.kind is RolloutKind.UPGRADE and is_given_up(record, member.installed)
 
 
 @once_for_each
@@ -178,8 +179,28 @@ def running_turns(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
 
 
 def is_rolling_back(rollout: Rollout, member: Member) -> bool:
-    """True if the rollout returns this member to its previous version."""
+    """True if the rollout returns this member to the last good release."""
     return rollout.phase is RolloutPhase.ROLLING_BACK or member.id in rollout.rolling_back_set
+
+
+def goes_back(rollout: Rollout, member: Member) -> bool:
+    """True if the rollout takes a release away from this member, in a rollback or a downgrade."""
+    return rollout.kind is RolloutKind.DOWNGRADE or is_rolling_back(rollout, member)
+
+
+def awaiting_repair(snapshot: Snapshot) -> frozenset[str]:
+    """Return the members that serve nobody, and have yet to get their first turn on the way back.
+
+    While there are any, the bad release may be the reason why the good one does not work (R64).
+    """
+    names = _names_where(snapshot, _awaits_repair)
+    return names and names & pending_names(snapshot)
+
+
+def _awaits_repair(record: RolloutRecord, member: Member) -> bool:
+    rollout, progress = record.rollout, member.turn_progress
+    was_tried = progress is not None and progress.is_restoring and _is_in(rollout, progress)
+    return goes_back(rollout, member) and serves_nobody(member) and not was_tried
 
 
 def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
@@ -189,9 +210,9 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     the task was given up there.
     """
     if is_rolling_back(rollout, member):
-        if passed_by_raise(record, rollout, [member]) is not None:  # mutant: return behind
+        if is_too_late(record, rollout):  # mutant: return behind
             return False  # a member has restored a raise that the store had lost
-        return not has_version_back(rollout, member)
+        return _is_listed(member) and not runs_good_release(record, rollout, member)
     if not takes_part(member):
         return False
     match rollout.kind:
@@ -214,17 +235,11 @@ def lacks_release(member: Member, version: Version) -> bool:
     return not member.installed.satisfies(version) or (is_partial and member.installed == version)
 
 
-def has_version_back(rollout: Rollout, member: Member) -> bool:
-    """True if the member has exactly the build that it had before this rollout (R40).
-
-    The result is also true if the rollout has not changed the member. It is false while an
-    installation of this rollout is incomplete.
-    """
-    earlier, progress = version_before(rollout, member), member.turn_progress
-    if earlier is None or progress is None:
-        return True
-    # mutant: R40 all
-    return not progress.partly_installed and member.installed.is_same_build(earlier)
+def runs_good_release(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
+    """True if a member has exactly the build that a rollback leads to, and all of it (R40)."""
+    is_partial = member.turn_progress is not None and member.turn_progress.partly_installed
+    good = way_back(record, rollout, version_before(rollout, member) or member.installed)
+    return not is_partial and member.installed.is_same_build(good)  # mutant: R40 all
 
 
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
@@ -295,12 +310,13 @@ def parse_id(id_: str) -> tuple[int, ...]:
     return tuple(int(part) for part in id_.split("."))
 
 
-def target_version(rollout: Rollout, member: Member) -> Version:
+def target_version(record: FormedRecord, rollout: Rollout, member: Member) -> Version:
     """Return the version that the rollout installs on a member; for a task, its current one."""
     if rollout.kind.keeps_versions:
         return member.installed
-    earlier = version_before(rollout, member) if is_rolling_back(rollout, member) else None
-    return rollout.version if earlier is None else earlier
+    if not is_rolling_back(rollout, member):
+        return rollout.version
+    return way_back(record, rollout, version_before(rollout, member) or member.installed)
 
 
 def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
@@ -368,17 +384,18 @@ def _names_where(
 def failed_after_upgrade(
     snapshot: RolloutSnapshot, failed: Collection[str] = ()
 ) -> list[tuple[Member, str]]:
-    """List upgraded members that have become unhealthy or unreachable, with the reason.
+    """List upgraded members that are unhealthy, unreachable or disturbed, with the reason.
 
     `failed` names the members that are down. Each reason is a sentence for operators.
     """
-    troubled = groups.names_where(snapshot, is_unhealthy).union(failed)
+    disturbed = blamed_members(snapshot)
+    troubled = groups.names_where(snapshot, is_unhealthy).union(failed, disturbed)
     if not troubled:
         return []
     blamed = upgraded_names(snapshot)  # mutant: health blame
     failures = []
     for member in groups.by_name(snapshot, troubled.intersection(blamed)):
-        health, how = member.health, "became unreachable"
+        health, how = member.health, disturbed.get(member.id, "became unreachable")
         if health is not None and is_unhealthy(member):
             how = f"is unhealthy: {health.note}"
         what = snapshot.record.rollout.result_text(member.installed)
@@ -402,10 +419,10 @@ def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
 def members_not_back(snapshot: Snapshot) -> list[Member]:
     """List the members that were rolled back and do not serve yet, unless they were skipped.
 
-    The list is empty unless the whole rollout is being rolled back.
+    The list is empty unless all members go back, in a rollback or a downgrade.
     """
     rollout = snapshot.record.rollout if snapshot.record is not None else None
-    if rollout is None or rollout.phase is not RolloutPhase.ROLLING_BACK:
+    if rollout is None or not rollout.takes_all_back:
         return []
     return groups.by_name(snapshot, _names_where(snapshot, _is_not_back) - names_in_turn(snapshot))
 
@@ -427,19 +444,3 @@ def nodes_left(snapshot: Snapshot) -> str:
     if names_in_turn(snapshot) <= snapshot.members.keys():
         return groups.join_members(snapshot, left)
     return join_names(left)
-
-
-def passed_by_raise(
-    record: FormedRecord, rollout: Rollout, members: Collection[Member]
-) -> tuple[Member, Version] | None:
-    """Find a member that cannot be rolled back, because the acting version has risen.
-
-    Returns:
-        The first of `members` whose previous version is below the acting version, with that
-            version; None if there is none.
-    """
-    for member in members:
-        earlier = version_before(rollout, member)
-        if earlier is not None and earlier < record.acting:  # mutant: health risen
-            return member, earlier
-    return None

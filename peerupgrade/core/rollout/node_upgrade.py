@@ -18,11 +18,13 @@ agent.
 
 A task, such as a restart, takes the place of `install` and `restart`. The node keeps its version.
 
-In a rollback, the node first installs what it had before, if an installation has begun. It does so
-whatever is installed now: a failed installation can leave any version, or one that nobody can read.
+In a rollback, the node first installs the last good release. If an installation has begun, it does
+so whatever is installed now: a failed installation can leave any version, or one that nobody can
+read.
 
 If a new release starts beside the one that serves, and the upgrade is abandoned before it has taken
-over, the node undoes the installation (R43). Otherwise its next start would run that release.
+over, the node undoes the installation (R43). Otherwise its next start would run that release. It
+also does so if the serving release is gone while the failed upgrade waits for an operator.
 """
 
 from __future__ import annotations
@@ -45,15 +47,18 @@ from peerupgrade.core.messages.effects import (
 )
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.good_release import is_given_up, way_back
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, is_healthy
+from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutPhase, TurnKind
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.node_preparation import NodePreparation
-from peerupgrade.core.rollout.turns import drain_waits, short_note, step_event
+from peerupgrade.core.rollout.turns import drain_waits, is_stopped, short_note, step_event
 
 _STEPS = tuple(step for step in TurnStep if step is not TurnStep.PREPARE)  # see `NodePreparation`
 _AFTER_INSTALL = (TurnStep.RETURN, TurnStep.UNDRAIN)
+_GETS_WORK = (TurnStep.DRAIN, TurnStep.UNDRAIN)
 _UNDRAIN_RETRY_S = (5.0, 300.0)
 
 
@@ -96,6 +101,8 @@ class NodeUpgrade:
         abandoned = progress.is_abandoned(self._turn)
         if abandoned and self._must_undo(progress):  # mutant: R43
             return self._undo(progress)
+        if self._has_lost_program(progress):  # mutant: R43 pause
+            return [] if membership.is_hearsay else self._undo(progress, is_running=False)
         if progress.state in (TurnState.FAILED, TurnState.UNKNOWN):
             if abandoned:
                 return self._return_early(progress)
@@ -145,9 +152,9 @@ class NodeUpgrade:
         return self._is_installed(progress)
 
     def _must_restore(self, progress: TurnProgress) -> bool:
-        """True if this node's upgrade was given up, and it must now reinstall its previous release.
+        """True if this node's upgrade was given up, and it must now install the last good release.
 
-        The master must have ordered a rollback, and an installation must have begun or ended (R40).
+        The master must have ordered a rollback, and the node must have something else (R40).
         """
         turn, installed = self._turn, self.membership.config.installed
         if turn is None or turn.id != progress.turn or not (turn.abandoned and turn.restores):
@@ -155,22 +162,30 @@ class NodeUpgrade:
         if progress.is_restoring or self.running is not None:
             return False
         # mutant: R40 begun
-        return progress.partly_installed or not installed.is_same_build(progress.before)
+        return progress.partly_installed or not installed.is_same_build(self._way_back(progress))
+
+    def _way_back(self, progress: TurnProgress) -> Version:
+        view = self.membership.view
+        record = view.record if view is not None else None
+        if not has_formed(record) or record.rollout is None or record.rollout.last_good is None:
+            return progress.before  # as a master of an older release expects
+        return way_back(record, record.rollout, progress.before)
 
     def _restore(self, progress: TurnProgress) -> list[Effect]:
-        """Begin to roll this node back, by installing the release from before its upgrade."""
+        """Begin to roll this node back, by installing the last good release."""
         if progress.step is TurnStep.RETURN:
             self.membership.registration.withdraw_admission()  # mutant: R40 late
         restoring = replace(
             progress,
-            version=progress.before,
+            version=self._way_back(progress),
             before=self.membership.config.installed,
-            step=TurnStep.DRAIN if progress.step is TurnStep.UNDRAIN else TurnStep.LEAVE,
+            step=TurnStep.DRAIN if progress.step in _GETS_WORK else TurnStep.LEAVE,
             state=TurnState.RUNNING,
             attempt=progress.attempt + 1,
             note="",
             restores=True,
             undo_began=None,
+            stops_first=self._is_program_broken,
         )
         return self._go_back(restoring)
 
@@ -185,6 +200,8 @@ class NodeUpgrade:
         takes_over = self.membership.config.takes_over
         if not takes_over or progress.kind.keeps_version or self.running is not None:
             return False
+        if progress.stops_first and progress.step is TurnStep.RESTART:
+            return False
         return (
             progress.partly_installed
             and progress.undo_began is None
@@ -194,11 +211,32 @@ class NodeUpgrade:
             and progress.before >= record.acting
         )
 
-    def _undo(self, progress: TurnProgress) -> list[Effect]:
-        """Begin to reinstall the release that still runs, because the upgrade was given up."""
+    def _has_lost_program(self, progress: TurnProgress) -> bool:
+        """True if a release that has failed to take over is all that is left, as after a reboot.
+
+        The rollout must have paused, or the master would never learn of the failure.
+        """
+        view, turn = self.membership.view, self._turn
+        rollout = view.record.rollout if view is not None and view.record is not None else None
+        if turn is None or rollout is None or rollout.pause is None or progress.is_restoring:
+            return False
+        return is_stopped(progress, turn) and self.prober.is_stopped and self._must_undo(progress)
+
+    @property
+    def _is_program_broken(self) -> bool:
+        health = self.membership.health
+        return health is not None and health.state is HealthState.UNHEALTHY and not health.by_checks
+
+    def _undo(self, progress: TurnProgress, *, is_running: bool = True) -> list[Effect]:
+        """Begin to reinstall the release that was serving, because the new one has not taken over.
+
+        Unless that release `is_running` still, it is not brought back if it was given up.
+        """
+        record = self.membership.persisted_state.record
+        is_wanted = is_running or record is None or not is_given_up(record, progress.before)
         undoing = replace(
             progress,
-            version=progress.before,
+            version=progress.before if is_wanted else self._way_back(progress),
             before=progress.version,
             step=TurnStep.LEAVE,
             state=TurnState.RUNNING,
@@ -241,6 +279,8 @@ class NodeUpgrade:
             restores=turn.restores and not turn.abandoned,
             partly_installed=last is not None and last.partly_installed,
             task=turn.task,
+            stops_first=turn.restores and self._is_program_broken,
+            verify_failure=last.verify_failure if last is not None else "",
         )
         if self._has_passed(turn) and not progress.partly_installed:
             progress = replace(progress, before=turn.version)  # else it would look like a rollback
@@ -283,24 +323,19 @@ class NodeUpgrade:
         return not rolls_back and self.membership.config.installed > turn.version
 
     def _version_before(self, last: TurnProgress | None, kind: TurnKind) -> Version:
-        """Return the version to install if the node's next upgrade is rolled back.
+        """Return the last release that was completely installed before the node's next turn.
 
-        `last` is the progress of the node's previous upgrade. The result is normally the installed
-        version. If the last installation was not completed, or has left the program broken, it is
-        the version from before that installation, unless that is below the acting version. For a
-        task, such as a restart, it is the version from before the last upgrade, so that the last
-        upgrade can still be rolled back.
+        `last` is the progress of the node's previous upgrade. If that installation was not
+        completed, the result is the version from before it, unless that is below the acting
+        version. A task, such as a restart, keeps the version from before the last upgrade, with
+        which masters of older releases roll that upgrade back.
         """
         installed, record = self.membership.config.installed, self.membership.persisted_state.record
         is_upgraded = last is not None and not last.is_restoring and not last.partly_installed
         is_current = last is not None and last.version.is_same_build(installed)
         if kind.keeps_version and last is not None and is_upgraded and is_current:
             return last.before
-        if last is None or record is None or record.acting is None:
-            return installed
-        health = self.membership.health
-        is_broken = is_current and health is not None and health.state is HealthState.UNHEALTHY
-        if not (last.partly_installed or is_broken):
+        if last is None or not last.partly_installed or record is None or record.acting is None:
             return installed
         earlier = last.version if last.is_restoring else last.before
         return earlier if earlier >= record.acting else installed  # mutant: R40 half
@@ -377,8 +412,9 @@ class NodeUpgrade:
         """
         restarts = progress.step is TurnStep.RESTART and progress.kind.restarts_program
         has_done_so = not progress.kind.keeps_version and self._is_installed(progress)
+        takes_over = self.membership.config.takes_over and not progress.stops_first
         # mutant: R43 late
-        return restarts and self.membership.config.takes_over and not has_done_so
+        return restarts and takes_over and not has_done_so
 
     def _end_wait(self) -> list[Effect]:
         """Interrupt a step of this node's upgrade that is waiting, and is no longer wanted.
@@ -490,6 +526,9 @@ class NodeUpgrade:
         self.running = None
         progress = replace(order.progress, note=short_note(note))
         event = step_event(progress.step, outcome, progress.note)
+        if progress.step is TurnStep.VERIFY and outcome in (StepOutcome.DONE, StepOutcome.FAILED):
+            failure = "" if outcome is StepOutcome.DONE else progress.note or "it has failed"
+            progress = replace(progress, verify_failure=failure)
         match outcome:
             case StepOutcome.DONE:
                 return [event, *self._step_done(progress)]

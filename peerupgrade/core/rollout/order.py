@@ -11,7 +11,13 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import is_broken, is_in_doubt, is_unconfirmed, is_unhealthy
+from peerupgrade.core.model.service import (
+    fails_requests,
+    is_broken,
+    is_in_doubt,
+    is_unconfirmed,
+    is_unhealthy,
+)
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
@@ -22,7 +28,10 @@ from peerupgrade.core.model.snapshot import (
 from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures, turns_in_the_way
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import (
+    awaiting_repair,
+    broken_by_rollout,
     failed_after_upgrade,
+    goes_back,
     has_rejected_release,
     is_last,
     is_rolling_back,
@@ -92,15 +101,16 @@ def batch_zone(rollout: Rollout, member: Member) -> str:
     return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
-def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, bool]:
-    """Return the three facts about a member that decide how the limit on down members applies.
+def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, bool, bool]:
+    """Return the facts about a member that decide how the limit on down members applies.
 
-    They are whether the member is being rolled back, whether its program is broken, and whether
-    its release is older than the acting version. Members are taken down in one batch only if these
-    facts are the same for them.
+    They are whether the member is being rolled back, whether its program is broken or fails its
+    requests, and whether its release is older than the acting version. Members are taken down in
+    one batch only if these facts are the same for them.
     """
     rolls_back = is_rolling_back(record.rollout, member)
-    return rolls_back, is_broken(member), is_below_acting(record, member)
+    fails = goes_back(record.rollout, member) and fails_requests(member)
+    return rolls_back, is_broken(member), fails, is_below_acting(record, member)
 
 
 def _goes_alone(record: ClusterRecord, member: Member) -> bool:
@@ -144,7 +154,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
         and _is_in_open_zone(snapshot, member, liveness)
         and is_available(record, member, liveness)
         # Not before a withdrawn probation has ended (R37).
-        and target_version(rollout, member) >= floor
+        and target_version(record, rollout, member) >= floor
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
     )
     first = next(up, None)
@@ -186,11 +196,12 @@ def _most_urgent_first(
     if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:
         # mutant: R64 back
         ranks = [groups.names_where(snapshot, test) for test in (is_broken, is_in_doubt)]
-        return _by_rank(snapshot, *ranks, pending_names(snapshot))
+        return _by_rank(snapshot, awaiting_repair(snapshot), *ranks, pending_names(snapshot))
     if not upgrades_allowed:
         return _by_rank(snapshot, rollout.rolling_back_set)
     broken = groups.names_where(snapshot, _is_first)
-    return _by_rank(snapshot, rollout.rolling_back_set | broken, pending_names(snapshot))
+    repairs = awaiting_repair(snapshot) - groups.names_where(snapshot, is_last)
+    return _by_rank(snapshot, repairs, rollout.rolling_back_set | broken, pending_names(snapshot))
 
 
 def _by_rank(snapshot: Snapshot, *ranks: frozenset[str]) -> Iterator[Member]:
@@ -238,6 +249,9 @@ def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
         return False
     # mutant: turn soak, turn unhealthy
     waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))
+    # Nodes of a downgrade cannot prove the older release while the newer one breaks others (R64).
+    if waits and rollout.kind is RolloutKind.DOWNGRADE and awaiting_repair(snapshot):
+        waits = not broken_by_rollout(snapshot)
     return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
 
 

@@ -8,8 +8,8 @@ part of the rollout until the member has prepared; a failed one stays there for 
     give order -> (the member prepares) -> remove order
 
 Members without a prepare step are not waited for. Those that are down are waited for only before
-a downgrade lowers the acting version. An upgrade that is rolled back prepares nothing, because the
-previous version was installed before.
+a downgrade lowers the acting version. An upgrade that is rolled back prepares nothing, because it
+should end an incident as fast as possible.
 """
 
 from __future__ import annotations

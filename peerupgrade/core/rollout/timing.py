@@ -65,6 +65,26 @@ def recovers_until_ms(member: Member, from_ms: int = 0) -> int:
     return max(member.health_since_ms, from_ms) + _RECOVERY_MS
 
 
+def judged_at_ms(rollout: Rollout, member: Member) -> int:
+    """Return from when the failure of an upgraded member pauses or rolls back the rollout.
+
+    In a downgrade, the member may have been unable to recover until the last turn had ended.
+    """
+    is_downgrade = rollout.kind is RolloutKind.DOWNGRADE
+    return recovers_until_ms(member, rollout.turn_ended_at_ms if is_downgrade else 0)
+
+
+def returns_until_ms(record: ClusterRecord, member: Member) -> int:
+    """Return until when the way back waits for a restored member's program to become healthy.
+
+    A program that starts slowly is unhealthy meanwhile, so it gets as long as a whole turn has
+    usually taken.
+    """
+    timed = (each for each in (record.rollout, record.rollout_end) if each and each.turns_done)
+    usual_ms = next((each.turns_duration_ms // each.turns_done for each in timed), 0)
+    return member.health_since_ms + max(_RECOVERY_MS, usual_ms)  # mutant: R64 slow
+
+
 def _undisturbed(snapshot: Snapshot) -> Undisturbed | None:
     """Return since when the release of a rollout with a bake time has run undisturbed; or None.
 

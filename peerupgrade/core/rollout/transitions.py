@@ -32,9 +32,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
-from peerupgrade.core.rollout.bystanders import (
-    excuse,
-)
+from peerupgrade.core.rollout.bystanders import note_earlier_failures
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     replace_turn,
@@ -43,10 +41,9 @@ from peerupgrade.core.rollout.decisions import changed, for_history, paused_by
 from peerupgrade.core.rollout.ending import end_phase
 from peerupgrade.core.rollout.failures import handle_failed_step, handle_unhealthy
 from peerupgrade.core.rollout.members import (
-    is_rolling_back,
+    goes_back,
     pending_names,
     target_version,
-    unhealthy_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.order import next_members
@@ -54,6 +51,7 @@ from peerupgrade.core.rollout.preparation import (
     failed_preparations,
     next_preparations,
 )
+from peerupgrade.core.rollout.rollback import with_last_good
 from peerupgrade.core.rollout.slots import has_slot
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage, stage_ends_at_ms
 from peerupgrade.core.rollout.turns import (
@@ -88,7 +86,7 @@ def rollout_decision(
         return None
     record = snapshot.record
     rollout = record.rollout
-    handled = handle_unhealthy(snapshot, now_ms, liveness)
+    handled = _restore_last_good(snapshot) or handle_unhealthy(snapshot, now_ms, liveness)
     handled = handled or _prepare(snapshot, rollout, now_ms, liveness)
     if handled is not None:  # mutant: health after
         return handled
@@ -125,6 +123,19 @@ def rollout_decision(
     return _give_turns(snapshot, members, now_ms) if members else None
 
 
+def _restore_last_good(snapshot: RolloutSnapshot) -> Decision | None:
+    """Return the decision to note the target of a rollback that an older master has lost."""
+    record = snapshot.record
+    rollout = record.rollout
+    if rollout.last_good is not None or not (rollout.takes_all_back or rollout.rolling_back):
+        return None
+    noted = with_last_good(snapshot, rollout)
+    if noted.last_good is None or noted.last_good.is_same_build(record.acting):
+        return None
+    why = f"the last good release is {noted.last_good}"
+    return changed(DecisionKind.ROLLOUT_ADJUSTED, record, noted, why)
+
+
 def _give_turns(snapshot: RolloutSnapshot, members: Collection[Member], now_ms: int) -> Decision:
     record = snapshot.record
     rollout = record.rollout
@@ -132,9 +143,9 @@ def _give_turns(snapshot: RolloutSnapshot, members: Collection[Member], now_ms: 
         Turn(
             f"{record.next_id}.{number}" if number else record.next_id,
             member.id,
-            target_version(rollout, member),
+            target_version(record, rollout, member),
             now_ms,
-            restores=rollout.kind is RolloutKind.DOWNGRADE or is_rolling_back(rollout, member),
+            restores=goes_back(rollout, member),
             task=rollout.task,
         )
         for number, member in enumerate(members)
@@ -142,8 +153,7 @@ def _give_turns(snapshot: RolloutSnapshot, members: Collection[Member], now_ms: 
     names = {member.id for member in members}
     task_given_up = tuple(name for name in rollout.task_given_up if name not in names)
     given = replace(rollout, turns=(*rollout.turns, *turns), task_given_up=task_given_up)
-    if given.excused is None and given.phase.goes_forward:
-        given = excuse(given, unhealthy_names(snapshot))
+    given = note_earlier_failures(snapshot, given)
     have = "; ".join(f"{member.id} has {member.installed}" for member in members)
     return changed(DecisionKind.TURN_GIVEN, record, given, have)
 

@@ -92,7 +92,9 @@ class ProcessWatch:
             failed, answered = told.failed, told.answered
         else:
             self._counted_s = now_s
-        return ProcessReport(failed, answered, self._is_ending or servers.is_pool_child(), need)
+        may_vanish = self._is_ending or servers.is_pool_child()
+        has_just_failed = self._declared.answers.has_just_failed(now_s)
+        return ProcessReport(failed, answered, may_vanish, need, has_just_failed)
 
     # --- a slow startup ---------------------------------------------------------------------------
 

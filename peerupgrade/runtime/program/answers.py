@@ -12,6 +12,7 @@ _FAILED_MIN = 5  # fewer can be bad luck
 # outweighed, and errors are not forgotten just because the clients have given up.
 _PERIOD_S, _PERIOD_ANSWERS = 60.0, 10
 _LOST_S = 120.0  # after this time, a request without an answer has hung, or has killed its worker
+_MOMENT_S, _REMEMBERED_S = 2.0, 30.0  # the second keeps a flaky service from reporting every moment
 _GOOD, _BAD, _BEGUN = range(3)
 
 
@@ -28,6 +29,7 @@ class Answers:
         self._failed_min = _FAILED_MIN
         self._sampled, self._sampled_s = (0, 0, 0), -inf
         self._overdue = self._written_off = 0
+        self._moment, self._moment_s, self._bad_moment_s = (0, 0), -inf, -inf
 
     def begin(self) -> None:
         """Count a request that has arrived. One call of `count` must follow."""
@@ -40,6 +42,20 @@ class Answers:
     def expect_no_more(self) -> None:
         """Judge by however few requests there were, because the last one ends this worker."""
         self._failed_min = 1
+
+    def has_just_failed(self, now_s: float) -> bool:
+        """True if most of the very latest requests have failed, however many have succeeded before.
+
+        A rollout must know of an outage that has only just begun, or it would blame its hotfix.
+        """
+        good, bad, _ = self._counters
+        new_good, new_bad = good - self._moment[0], bad - self._moment[1]
+        if new_good + new_bad >= _FAILED_MIN and now_s >= self._moment_s + _MOMENT_S:
+            self._moment, self._moment_s = (good, bad), now_s
+            if new_bad > new_good:
+                self._bad_moment_s = now_s
+        is_latest = self._bad_moment_s == self._moment_s > -inf
+        return is_latest or now_s < self._bad_moment_s + _REMEMBERED_S
 
     def failures(self, now_s: float) -> tuple[int, int]:
         """Return how many recent requests have failed, and of how many; zeros unless most have."""

@@ -80,8 +80,8 @@ INVARIANTS: Mapping[str, str] = {
         "A program reads a record that is older than the newest acknowledged write."
     ),
     "S29 no layout is forgotten": "The store forgets to which partitions its members have written.",
-    "S30 a rollback brings back what was there": (
-        "A rollback is over, and a node does not serve with exactly what it had before."
+    "S30 a rollback brings back the good release": (
+        "A rollback is over, and a node does not serve with the last good release."
     ),
     "S31 unconfirmed programs fit": (
         "A program runs beside an unconfirmed node that has left, or without support for the"

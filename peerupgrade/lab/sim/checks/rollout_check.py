@@ -41,8 +41,7 @@ class RolloutCheck:
         ready: For each node, the id of the last prepare step (such as a download) that has
             succeeded.
         ran_task: For each node, the turn in which it last ran a task.
-        had: For each rollout and node, the token that identifies the node, and the version that it
-            had before the rollout.
+        changed: For each rollout, the nodes on which it has begun to install, with their tokens.
         untried: For each machine that starts a new release while the old one still serves, the turn
             and that new release.
         repairs: The ids of the turns that roll back a broken program, which spend no budget.
@@ -55,7 +54,7 @@ class RolloutCheck:
     upgraded: dict[str, set[str]] = field(default_factory=dict)
     ready: dict[str, str] = field(default_factory=dict)
     ran_task: dict[str, str] = field(default_factory=dict)
-    had: dict[str, dict[str, tuple[str, Version]]] = field(default_factory=dict)
+    changed: dict[str, dict[str, str]] = field(default_factory=dict)
     untried: dict[str, tuple[str, Version]] = field(default_factory=dict)
     repairs: set[str] = field(default_factory=set)
     has_lost_slots: bool = False
@@ -185,19 +184,18 @@ class RolloutCheck:
             member = None  # the store lost what it had, or knows another start
         goes_back = progress.is_restoring or progress.undo_began is not None
         if progress.step is TurnStep.INSTALL and not goes_back:
-            self._install_begins(world, machine, progress)
+            self._install_begins(world, machine)
         operates = membership.operating is not None
         check_turn_step(machine.name, progress, ran, member, operates=operates)
 
-    def _install_begins(self, world: Kernel, machine: Machine, progress: TurnProgress) -> None:
+    def _install_begins(self, world: Kernel, machine: Machine) -> None:
         record = world.store.state.record
         rollout = record.rollout if record is not None else None
         if rollout is None or rollout.turn_of(machine.name) is None or machine.is_spoiled:
             return
         assert machine.node is not None
         token = machine.node.membership.persisted_state.token
-        had = self.had.setdefault(rollout.id, {})
-        had.setdefault(machine.name, (token, progress.before))
+        self.changed.setdefault(rollout.id, {}).setdefault(machine.name, token)
 
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
         """Check that a finished rollout has missed no node.
@@ -221,17 +219,16 @@ class RolloutCheck:
                 require(invariants.has_no_newer_version(rollout, members[name]))
         if rollout.phase is not RolloutPhase.ROLLING_BACK:
             return
+        good = max(rollout.last_good or record.acting, record.acting)
+        if good.satisfies(rollout.version):
+            return  # a member has restored a raise that the store had lost
         for machine in world.machines.values():
-            token, had = self.had.get(rollout.id, {}).get(machine.name, ("", record.acting))
             member = members.get(machine.name)
-            if member is None or member.token != token or machine.name in rollout.skipped:
-                continue
-            if had >= record.acting:  # else a member has restored a raise that the store had lost
+            is_same = member and member.token == self.changed.get(rollout.id, {}).get(machine.name)
+            if member is not None and is_same and machine.name not in rollout.skipped:
                 self.coverage.note("S30")
                 readable = not machine.is_spoiled
-                require(
-                    invariants.has_previous_version(machine.name, had, member, is_readable=readable)
-                )
+                require(invariants.has_good_release(rollout, good, member, is_readable=readable))
 
     def turns_given(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
         """Check that it is safe to take down the nodes that the master has just chosen to upgrade.

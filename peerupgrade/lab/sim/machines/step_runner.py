@@ -84,7 +84,7 @@ class StepRunner:
         """
         if work.step is not TurnStep.RESTART or not _takes_over(machine) or work.is_undoing:
             return False
-        return bool(self.world.why_unhealthy(machine))
+        return not work.stops_first and bool(self.world.why_unhealthy(machine))
 
     def _do(self, machine: Machine, order: TurnStepOrder) -> None:
         world, work = self.world, order.progress

@@ -1,0 +1,80 @@
+"""The hold that keeps the acting version from rising to a release that was given up (R46).
+
+Theory of operation: all members can have such a release after an abort, or later, when the last
+node with an older one retires. A raise cannot be undone, so the master sets a hold. It is an
+ordinary hold, which masters of all releases respect, and which an operator who trusts the release
+after all can end. The master ends it as soon as another release would be next.
+"""
+
+from __future__ import annotations
+
+import re
+
+from msgspec.structs import replace
+
+from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.snapshot import FormedSnapshot
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.raising.blockers import raise_target
+
+# Masters recognise the hold by these words, which release 0.2.0 has stored, too.
+_ABORTED = re.compile(r"the rollout to (\S+) was aborted")
+
+
+def abort_hold(release: Version, by: str, now_ms: int) -> Hold:
+    """Return the hold for a release that was given up, and that would be next."""
+    reason = (
+        f"the rollout to {release} was aborted, and no node has an older release; to remove that"
+        " release instead: peerupgrade upgrade abort --rollback"
+    )
+    return Hold(by, reason, now_ms)
+
+
+def held_release(record: ClusterRecord) -> Version | None:
+    """Return the release that the hold of an abort is for; None if there is no such hold."""
+    matched = _ABORTED.match(record.hold.reason) if record.hold is not None else None
+    is_masters = matched and record.hold and record.hold.reason.endswith("abort --rollback")
+    return format_version(record.scheme, matched[1]) if matched and is_masters else None
+
+
+def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
+    """Return the record with the hold of an abort set or ended; the same record if all is right."""
+    record, last = snapshot.record, snapshot.record.rollout_end
+    held = held_release(record)
+    if last is None or not (held or last.given_up):
+        return record
+    target = raise_target(snapshot, record)
+    if target is None:
+        return record
+    # The last report of a member that is away for its turn can be older than its installation.
+    expected = min(groups.grouped(snapshot, _expected_release))
+    if not any(release == held or is_given_up(record, release) for release in (target, expected)):
+        if held is None and not last.was_held:
+            return record
+        hold = None if held else record.hold  # mutant: R46 ends
+        return replace(record, hold=hold, rollout_end=replace(last, was_held=False))
+    is_due = target > record.acting and is_given_up(record, target) and not last.was_held
+    if not is_due or (record.hold and record.hold.until_ms) or _was_installed(snapshot, target):
+        return record
+    hold = record.hold or abort_hold(target, record.master, now_ms)  # mutant: R46 later
+    return replace(record, hold=hold, rollout_end=replace(last, was_held=True))
+
+
+def _expected_release(member: Member) -> Version:
+    progress = member.turn_progress
+    return progress.version if progress and progress.is_out_of_service else member.installed
+
+
+def _was_installed(snapshot: FormedSnapshot, release: Version) -> bool:
+    """True if an operator has asked for the release by installing it without a rollout."""
+    return release in groups.grouped(snapshot, _installed_by_hand)
+
+
+def _installed_by_hand(member: Member) -> Version | None:
+    progress = member.turn_progress
+    return None if progress and progress.version == member.installed else member.installed

@@ -1,0 +1,93 @@
+"""Chooses the last good release, begins a rollback to it, and notes what was given up (R40).
+
+`core/model/good_release.py` explains these terms.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from peerupgrade.core.model.good_release import given_up, good_release, is_given_up
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.rollout import Rollout, Turn
+from peerupgrade.core.model.rollout_kinds import RolloutKind
+from peerupgrade.core.model.service import is_broken
+from peerupgrade.core.model.snapshot import FormedSnapshot
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.rollout.changes import abandon_turn
+from peerupgrade.core.rollout.members import is_work_of, takes_part, version_before
+
+_GIVEN_UP_MAX = 16  # they are part of the cluster record
+
+
+def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
+    """Return the rollout with the last good release noted, unless it has one already.
+
+    That is the newest of these releases, apart from any that was given up: the one that all members
+    have reached, the one of the last successful rollout, and the acting version. The first two are
+    newer than the acting version during a hold or a bake time, or if a node was skipped.
+    """
+    if rollout.last_good is not None or not rollout.kind.can_be_rolled_back:
+        return rollout
+    record, last = snapshot.record, snapshot.record.rollout_end
+    members = filter(takes_part, snapshot.members.values())
+    had = [(version_before(rollout, member), member) for member in members]
+    releases = [before or member.installed for before, member in had]
+    lowest = min((release for release in releases if release >= record.acting), default=None)
+    candidates = [
+        release
+        for release, (before, member) in zip(releases, had, strict=True)
+        if release == lowest and (release == record.acting or before or not is_broken(member))
+    ]
+    if last is not None and last.last_good is not None:
+        candidates.append(last.last_good)
+    if last is not None and last.has_succeeded:
+        candidates.append(last.version)
+    newest = max(releases, default=record.acting)  # operators may have gone back by hand
+    good = [
+        release
+        for release in candidates
+        if record.acting <= release <= newest
+        and not (release.satisfies(rollout.version) or is_given_up(record, release))
+    ]
+    return replace(rollout, last_good=max(good, default=record.acting))
+
+
+def roll_back_all(snapshot: FormedSnapshot, rollout: Rollout, *, now: bool = False) -> Rollout:
+    """Turn a rollout into the return of every member to the last good release.
+
+    Rollbacks that have begun continue. With `now`, the running steps of upgrades are interrupted.
+    """
+    rollout = with_last_good(snapshot, rollout)
+    turns = tuple(
+        abandon_turn(turn, now=now, restores=True) if _upgrades(rollout, turn) else turn
+        for turn in rollout.turns
+    )
+    skipped = filter(None, map(snapshot.members.get, rollout.skipped))
+    behind = tuple(member.id for member in skipped if _is_behind(snapshot, rollout, member))
+    left = replace(rollout, turns=turns, pause=None, skipped=behind, failed=(), rolling_back=())
+    left = replace(left, preparing=(), prepare_only=False, on_probation=False)
+    return replace(left, rollback=True, aborted=False)  # mutant: command back
+
+
+def _upgrades(rollout: Rollout, turn: Turn) -> bool:
+    """True if the order `turn` was given to upgrade a member, rather than to roll it back."""
+    return turn.version == rollout.version and (turn.abandoned or not turn.restores)
+
+
+def _is_behind(snapshot: FormedSnapshot, rollout: Rollout, member: Member) -> bool:
+    """True if a skipped member stays skipped, because it has nothing that must be removed."""
+    is_older = member.installed < good_release(snapshot.record, rollout)
+    return is_older and not is_work_of(rollout, member.turn_progress)
+
+
+def given_up_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version, ...]:
+    """Return the releases that count as given up once this rollout has ended."""
+    releases = list(given_up(snapshot.record))
+    if rollout.kind.can_be_rolled_back and not rollout.phase.goes_forward:
+        releases.append(rollout.version)
+    if rollout.kind is RolloutKind.DOWNGRADE and rollout.phase.goes_forward:
+        done = (member.turn_progress for member in snapshot.members.values())
+        releases += [work.before for work in done if work and is_work_of(rollout, work)]
+    by_text = {release.text: release for release in releases}
+    return tuple(by_text.values())[-_GIVEN_UP_MAX:]

@@ -1,0 +1,280 @@
+"""The last good release: how it is chosen, and that every way back leads to it."""
+
+import pytest
+
+from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.mastership.deadlines import next_deadline_ms
+from peerupgrade.core.model.good_release import given_up
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.member import Health, HealthState
+from peerupgrade.core.model.record import Bake, UpgradeInProgress
+from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.raising.abort_hold import abort_hold
+from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
+from peerupgrade.core.rollout.commands import AbortRollout, StartRollout, apply_command
+from peerupgrade.core.rollout.members import pending_members, target_version
+from peerupgrade.core.rollout.transitions import rollout_decision
+from tests.core.builders import V, are_down, member, next_member
+from tests.core.rollouts import (
+    NOW_MS,
+    at,
+    brought,
+    codes,
+    ended,
+    health,
+    reason,
+    rollout,
+    turn,
+    view,
+)
+from tests.support.values import replace
+
+ABORTED = ended(aborted=True, last_good=V("1.0"), given_up=(V("2.0"),))
+# As release 0.2.0 has stored it.
+OLD_HOLD = Hold(
+    "ann",
+    "the rollout to 2.0 was aborted after it had reached every node; to remove that release"
+    " instead: peerupgrade upgrade abort --rollback",
+    1,
+)
+
+
+def having(*versions):
+    return [member(name, version) for name, version in zip("abcd", versions, strict=False)]
+
+
+def targets(shown):
+    """Return what an operator's rollback installs on each member."""
+    back = apply_command(shown, AbortRollout("ann", rollback=True)).rollout
+    begun = replace(shown, record=replace(shown.record, rollout=back))
+    return {one.id: target_version(begun.record, back, one).text for one in pending_members(begun)}
+
+
+# --- the choice -----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("installed", "last", "new", "good"),
+    [
+        (("1.0", "1.0"), None, "2.0", "1.0"),
+        (("1.0", "1.5"), None, "2.0", "1.0"),  # a canary by hand has proved nothing
+        (("1.5", "1.5"), None, "2.0", "1.5"),  # installed by hand during a hold
+        (("0.9", "1.0"), None, "2.0", "1.0"),
+        (("1.0", "2.0"), ABORTED, "2.1", "1.0"),
+        (("2.0", "2.0"), ABORTED, "2.1", "1.0"),
+        (("2.0", "2.0"), ended(aborted=True), "2.1", "1.0"),  # ended by an older master
+        (("2.0", "2.0"), replace(ABORTED, version=V("2.1"), rollback=True), "2.2", "1.0"),
+        (("2.0", "2.0"), replace(ABORTED, last_good=V("1.5")), "2.1", "1.5"),
+        (("1.0", "2.0"), ended(skipped=("a",)), "2.1", "2.0"),
+        (("1.0", "2.0"), ended(skipped=("a",)), "2.0", "1.0"),
+        (("1.0", "1.0"), ended(), "2.1", "1.0"),  # operators have gone back by hand
+        (("1.0", "2.0"), ended(prepare_only=True), "2.1", "1.0"),
+        (("1.0+b", "1.0+b"), None, "1.0+c", "1.0+b"),
+        (("1.0+b", "1.0+a"), ended("1.0+b", aborted=True), "1.0+c", "1.0+a"),
+    ],
+)
+def test_a_rollout_notes_the_last_good_release(installed, last, new, good):
+    idle = view(*having(*installed), rollout=None, rollout_end=last)
+    assert apply_command(idle, StartRollout(V(new), "ann")).rollout.last_good.text == good
+
+
+def test_a_release_that_works_nowhere_is_not_good():
+    broken = [replace(one, health=health()) for one in having("1.5", "1.5")]
+    begun = apply_command(view(*broken, rollout=None), StartRollout(V("2.0"), "ann")).rollout
+    assert begun.last_good == V("1.0")
+
+
+def test_a_master_finds_the_good_release_again_that_an_older_one_has_dropped():
+    work = at(TurnStep.UNDRAIN, TurnState.ENDED, before=V("1.5"))
+    members = member("a", "2.0", turn_progress=work), member("b", "1.5")
+    decision = rollout_decision(view(*members, rollout=rollout(rollback=True)), NOW_MS, ())
+    assert decision.record.rollout.last_good == V("1.5")
+
+
+# --- who goes back --------------------------------------------------------------------------------
+
+
+def test_every_member_goes_back_whatever_has_given_it_its_release():
+    members = brought("a"), member("b", "2.0"), member("c", "1.5"), member("d"), member("e", "0.9")
+    assert targets(view(*members)) == dict.fromkeys("abce", "1.0")
+
+
+def test_a_skipped_member_stays_skipped_only_if_it_has_nothing_to_remove():
+    under_way = rollout(skipped=("b", "c"), last_good=V("1.5"))
+    shown = view(brought("a"), member("b"), member("c", "2.0"), rollout=under_way)
+    assert targets(shown) == {"a": "1.5", "c": "1.5"}
+
+
+def test_each_machine_gets_its_own_build_of_the_good_release():
+    work = at(TurnStep.UNDRAIN, TurnState.ENDED, before=V("1.0+arm"))
+    members = member("a", "2.0", turn_progress=work), member("b", "1.0+x86"), member("c", "2.0")
+    shown = view(*members, rollout=rollout(last_good=V("1.0+x86")))
+    assert targets(shown) == {"a": "1.0+arm", "c": "1.0+x86"}
+
+
+def test_a_rollback_names_the_containers_that_it_cannot_replace():
+    members = member("a"), member("b", "2.0", ephemeral=True)
+    decision = rollout_decision(view(*members, rollout=rollout(rollback=True)), NOW_MS, ())
+    assert decision.record.rollout_end.skipped == ("b",)
+
+
+def test_a_rollback_that_a_restored_raise_has_overtaken_does_not_say_rolled_back():
+    shown = view(brought("a"), rollout=rollout(rollback=True), acting="2.0")
+    assert rollout_decision(shown, NOW_MS, ()).inputs.endswith("aborted")
+
+
+# --- releases that were given up ------------------------------------------------------------------
+
+
+def end_of(under_way, *members, **changes):
+    shown = view(*members, rollout=under_way, **changes)
+    return rollout_decision(shown, NOW_MS, ()).record
+
+
+def test_a_release_stays_given_up_until_an_operator_names_it():
+    later = end_of(rollout(version=V("2.1"), rollback=True), member("a"), rollout_end=ABORTED)
+    assert given_up(later) == (V("2.0"), V("2.1"))
+    named = end_of(rollout(), brought("a"), rollout_end=later.rollout_end)
+    assert given_up(named) == (V("2.1"),)
+
+
+def test_a_downgrade_gives_up_the_release_that_it_has_removed():
+    work = at(TurnStep.UNDRAIN, TurnState.ENDED, version=V("1.0"), before=V("2.0"), restores=True)
+    after = end_of(rollout(version=V("1.0"), downgrade=True), member("a", turn_progress=work))
+    joined = view(member("a"), member("b", "2.0"), rollout=None, rollout_end=after.rollout_end)
+    assert reason(joined, "older_version").remedy.startswith(
+        "2.0 was given up; to remove that release: peerupgrade rollback 1.0"
+    )
+
+
+def test_nobody_is_advised_to_install_a_release_that_an_earlier_rollout_has_given_up():
+    last = ended("2.1", rollback=True, given_up=(V("2.0"), V("2.1")))
+    remedy = reason(view(*having("1.0", "2.0"), rollout=None, rollout_end=last), "older_version")
+    assert remedy.remedy.startswith("2.0 was given up; to remove that release: peerupgrade upgrade")
+
+
+# --- the hold of an abort -------------------------------------------------------------------------
+
+
+def masters_step(*members, last=ABORTED, **changes):
+    upgrade = UpgradeInProgress("1.0", 1)
+    changes = {"rollout": None, "rollout_end": last, "upgrade": upgrade} | changes
+    return next_decision(view(*members, **changes), NOW_MS, MasterKnowledge())
+
+
+def test_the_version_does_not_rise_to_an_aborted_release_when_the_last_old_node_retires():
+    held = masters_step(brought("a"))
+    assert (held.kind, held.record.hold is not None) == (DecisionKind.RAISE_HELD, True)
+    assert masters_step(brought("a"), last=held.record.rollout_end, hold=held.record.hold) is None
+    released = masters_step(brought("a"), last=held.record.rollout_end)
+    assert released.kind is DecisionKind.FLOOR
+
+
+def test_installing_an_aborted_release_by_hand_asks_for_it():
+    assert masters_step(brought("a"), member("b", "2.0")).kind is DecisionKind.FLOOR
+
+
+def test_the_finished_bake_time_of_an_aborted_release_does_not_activate_it_beneath_its_fix():
+    fixed = member("a", "2.1", bake_ms=60_000)
+    bake = Bake(V("2.0"), 1, 2, is_over=True, later=((V("2.1"), NOW_MS),))
+    held = masters_step(fixed, bake=bake, level=4)
+    assert held.kind is DecisionKind.RAISE_HELD
+
+
+@pytest.mark.parametrize("hold", [OLD_HOLD, abort_hold(V("2.0"), "ann", 1)])
+@pytest.mark.parametrize("last", [ABORTED, ended(aborted=True), ended("2.1", prepare_only=True)])
+@pytest.mark.parametrize(
+    ("installed", "ends"),
+    [
+        (("2.0", "2.0"), False),
+        (("2.0", "2.1"), False),
+        (("2.1", "2.1"), True),
+        (("1.0", "2.0"), True),
+    ],
+)
+def test_the_hold_of_an_abort_ends_once_another_release_is_next(hold, last, installed, ends):
+    step = masters_step(*having(*installed), last=last, hold=hold)
+    assert (step is not None and step.record.hold is None) == ends
+
+
+def test_an_operators_own_hold_outlasts_the_next_release():
+    assert masters_step(*having("2.1", "2.1"), hold=Hold("ann", "until Monday", 1)) is None
+
+
+def test_the_hold_of_an_abort_ends_when_its_release_succeeds_after_all():
+    assert end_of(rollout(), brought("a"), rollout_end=ABORTED, hold=OLD_HOLD).hold is None
+
+
+# --- something that all nodes share is broken -----------------------------------------------------
+
+BY_CHECKS = Health(HealthState.UNHEALTHY, "errors", by_checks=True)
+BACK = {"version": V("1.0"), "before": V("2.0"), "restores": True}
+GOING_BACK = [{"rollback": True}, {"downgrade": True, "version": V("1.0")}]
+
+
+def restoring(how, other, step=TurnStep.RETURN, state=TurnState.RUNNING, **changes):
+    """A cluster in which "a" has just turned unhealthy with 1.0, and "b" still has 2.0."""
+    work = at(step, state, **BACK)
+    first = member("a", turn_progress=work, health=health(), health_since_ms=NOW_MS)
+    back = rollout(turn(version=V("1.0"), restores=True), **how, **changes)
+    return view(first, brought("b", turn="3.5", health=other), rollout=back, slots=["a"])
+
+
+def goes_on(shown, now_ms, down=()):
+    decision = rollout_decision(shown, now_ms, (), are_down(down))
+    turns = decision.record.rollout.turns if decision else ()
+    return any(one.abandoned for one in turns)
+
+
+@pytest.mark.parametrize("how", GOING_BACK)
+def test_the_way_back_goes_on_only_to_a_node_that_serves_nobody(how):
+    later_ms = NOW_MS + 10_000
+    assert goes_on(restoring(how, health()), later_ms)
+    assert not goes_on(restoring(how, health()), later_ms, down={"b"})
+    assert not goes_on(restoring(how, health(), pause=Hold("ann", "wait", 1)), later_ms)
+    assert not goes_on(restoring(how, BY_CHECKS), later_ms)
+    assert not goes_on(restoring(how, None), later_ms)
+
+
+@pytest.mark.parametrize("how", GOING_BACK)
+def test_a_restored_node_gets_its_usual_time_to_start(how):
+    shown = restoring(how, health(), turns_done=2, turns_duration_ms=120_000)
+    assert not goes_on(shown, NOW_MS + 59_999)
+    assert next_deadline_ms(shown, NOW_MS + 10_000, 0) == NOW_MS + 60_000
+    assert goes_on(shown, NOW_MS + 60_000)
+
+
+@pytest.mark.parametrize("how", GOING_BACK)
+@pytest.mark.parametrize("step", ["install", "restart", "verify", "return"])
+def test_a_good_release_that_cannot_start_in_the_outage_does_not_pause_it(how, step):
+    shown = restoring(how, health(), TurnStep(step), TurnState.FAILED)
+    assert goes_on(shown, NOW_MS) == (step != "install")
+
+
+@pytest.mark.parametrize("how", GOING_BACK)
+def test_a_node_gets_a_second_turn_only_after_all_broken_ones_have_had_their_first(how):
+    work = at(TurnStep.RETURN, TurnState.DRAINED, partly_installed=True, **BACK)
+    tried = member("a", "2.0", turn_progress=work, health=health())
+    members = tried, brought("b", turn="3.5", health=health())
+    shown = view(
+        *members, master="b", rollout=rollout(**how, soak_ms=60_000, turn_ended_at_ms=NOW_MS)
+    )
+    assert rollout_decision(shown, NOW_MS, ()) is None
+    assert next_member(shown, NOW_MS).id == "b"
+
+
+def test_a_downgrade_is_not_over_while_a_node_is_drained():
+    drained = member("a", turn_progress=at(TurnStep.RETURN, TurnState.DRAINED, **BACK))
+    assert rollout_decision(view(drained, rollout=rollout(**GOING_BACK[1])), NOW_MS, ()) is None
+
+
+# --- a failed verify step -------------------------------------------------------------------------
+
+
+def test_why_keeps_naming_a_node_that_serves_without_its_verify_step():
+    work = at(TurnStep.UNDRAIN, TurnState.ENDED, verify_failure="no orders")
+    shown = view(member("a", "2.0", turn_progress=work), rollout=None, acting="2.0")
+    (blocker,) = find_blockers(shown, NOW_MS)
+    assert blocker.evidence == "a runs 2.0, whose verify step has failed: no orders"
+    replaced = view(member("a", "2.1", turn_progress=work), rollout=None, acting="2.1")
+    assert codes(replaced) == []
