@@ -28,6 +28,13 @@ def gets_unreadable_messages():
     return any(read(f"{other}.flaw") == "breaks the old nodes" for other in serving - {release})
 
 
+def lacks_connections():
+    """True while any machine runs a release that uses up the connections of the shared database."""
+    return any(read(f"{read(f'{other}.runs')}.flaw") == "leaks connections" for other in "abc")
+
+
+if flaw() != "exits":
+    (home / f"{name}.runs").write_text(release)
 if flaw() == "starts slowly":
     time.sleep(12)
 is_whole = not read(f"{name}.partial")
@@ -38,7 +45,7 @@ while flaw() != "exits":
     with suppress(OSError), server.accept()[0] as connection:
         connection.settimeout(5)
         is_probe = b"/health" in connection.recv(4096)
-        fails = flaw() == "is never healthy" or gets_unreadable_messages()
+        fails = flaw() == "is never healthy" or gets_unreadable_messages() or lacks_connections()
         status = 500 if fails or not (is_whole or is_probe) else 200
         head = f"HTTP/1.0 {status} -\r\nContent-Length: {len(release)}\r\n\r\n"
         connection.sendall((head + release).encode())

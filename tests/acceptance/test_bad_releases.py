@@ -118,11 +118,7 @@ class Service:
 
 @pytest.mark.parametrize("takes_over", [False, True], ids=["run", "run_listen"])
 async def test_bad_releases_cost_no_more_than_the_budget(agents, takes_over):
-    service = Service(agents, takes_over)
-    for name in NAMES:
-        service.start(name)
-    await agents.formed(*NAMES)
-    await eventually(lambda: service.serves("1.0"))
+    service = await three_at_1_0(agents, takes_over)
     rolled_back, done = (ExitCode.NOT_SETTLED, "rolled back"), (ExitCode.OK, "done")
 
     for version, flaw, hosts, lowest in [
@@ -160,3 +156,49 @@ async def test_bad_releases_cost_no_more_than_the_budget(agents, takes_over):
         async with service.keeps(2, then=version):
             await service.begin(version)
             assert await service.outcome() == done
+
+
+async def three_at_1_0(agents, takes_over):
+    service = Service(agents, takes_over)
+    for name in NAMES:
+        service.start(name)
+    await agents.formed(*NAMES)
+    await eventually(lambda: service.serves("1.0"))
+    return service
+
+
+@pytest.mark.parametrize("takes_over", [False, True], ids=["run", "run_listen"])
+async def test_the_way_back_ends_an_outage_of_something_shared(agents, takes_over):
+    service = await three_at_1_0(agents, takes_over)
+    await service.begin("1.1", "--bake", "1h")
+    await eventually(lambda: service.serves("1.1"))
+    service.spoil("1.1", "leaks connections")
+    assert await service.outcome() == (ExitCode.NOT_SETTLED, "rolled back")
+    assert await service.serves("1.0")
+
+    await service.begin("2.0")
+    assert await service.outcome() == (ExitCode.OK, "done")
+    await agents.nothing_blocks("a")
+    service.spoil("2.0", "leaks connections")
+    code, _, said = await agents.ask("a", "rollback", "--yes", "--wait", "--timeout", "3m")
+    assert code == ExitCode.OK, said
+    assert await service.serves("1.0")
+
+
+async def test_the_old_release_serves_after_a_restart_during_a_failed_takeover(agents):
+    service = await three_at_1_0(agents, takes_over=True)
+    service.spoil("2.0", "exits")
+    code, _, said = await agents.ask("a", "upgrade", "start", "2.0", "--soak", "0s", "--wait")
+    assert code == ExitCode.NOT_SETTLED, said
+    (name,) = set(NAMES) - set(service.in_service())
+    agents.signal(name, signal.SIGTERM)
+    service.start(name)
+    await eventually(lambda: service.serves("1.0"))
+    service.spoil("2.0", "")
+
+    async def is_retried():
+        code, _, _ = await agents.ask(name, "upgrade", "retry", name)
+        return code == ExitCode.OK
+
+    await eventually(is_retried)
+    assert await service.outcome() == (ExitCode.OK, "done")

@@ -9,6 +9,7 @@ from peerupgrade.core.membership.health import Probing
 from peerupgrade.core.model.member import HealthState
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 from peerupgrade.errors import ExitCode
+from peerupgrade.runtime.node import internals_of
 from tests.acceptance.walk import walks
 
 pytestmark = pytest.mark.asyncio
@@ -101,6 +102,35 @@ async def test_an_aborted_rollout(walk):
     await walk.obey("rollout", command="upgrade abort")
 
 
+@walks("verify_failed")
+@pytest.mark.parametrize("command", ["upgrade abort", "upgrade skip b"])
+async def test_a_node_that_has_failed_its_verify_step_stays_named(walk, command):
+    program = Turns("verify", OSError("no orders"))
+    await rolls(walk, "--soak", "0s", b=program)
+    await walk.blocked("step_failed", "b")
+    await walk.command(*command.split())
+    await walk.freed("rollout")
+    assert "no orders" in (await walk.blocked("verify_failed", "b")).evidence
+    program.fixed.set()
+    await walk.command("restart", "--soak", "0s")
+    await walk.freed("rollout")
+    assert ("verify_failed", "b") not in await walk.why()
+
+
+@walks("unhealthy_after")
+async def test_a_release_that_answers_only_errors_stops_at_its_first_node(walk, monkeypatch):
+    monkeypatch.setattr("peerupgrade.core.rollout.timing._RECOVERY_MS", 0)
+    await rolls(walk, "--soak", "1h")
+    await walk.blocked("soaking", "")
+    for _ in range(10):
+        internals_of(walk.nodes["b"]).answers.count(500)
+    told = await walk.blocked("unhealthy_after", "b", "upgrade resume")
+    assert told.evidence == "b was upgraded to 2.0, and has failed 10 of 10 requests"
+    await walk.obey("unhealthy_after", "b", command="upgrade abort --rollback")
+    await walk.freed("rollout")
+    assert walk.nodes["b"].status().installed.text == "1.0"
+
+
 @walks("rollback")
 @pytest.mark.parametrize("skipped", [False, True])
 async def test_rollback(walk, skipped):
@@ -111,7 +141,7 @@ async def test_rollback(walk, skipped):
     program.fixed.clear()  # the earlier version takes a while
     await walk.command("upgrade", "abort", "--rollback")
     await walk.blocked(
-        "rollback", "", "wait until every node has its previous version", "upgrade skip b"
+        "rollback", "", "wait until every node has the last good release", "upgrade skip b"
     )
     if skipped:
         await walk.command("upgrade", "skip", "b")

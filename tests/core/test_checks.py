@@ -7,10 +7,11 @@ import pytest
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.following import Follower
-from peerupgrade.core.membership.health import Prober
+from peerupgrade.core.membership.health import Prober, Supervision
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.messages.effects import MeasureChecks, PersistedState, SetTimer, Timer
+from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.checks import Check, Sample, judge
@@ -195,3 +196,7 @@ def test_a_node_that_has_failed_its_checks_stays_unhealthy_until_it_is_rolled_ba
     during(node, replace(ROLLOUT, **back))
     node.reconcile(20.0)
     assert node.membership.health.state is UNHEALTHY
+    assert node.membership.health.by_checks
+    node.prober.supervision = Supervision()
+    node.prober.program_changed(21.0, ProgramState.EXITED, "exited")
+    assert not node.membership.health.by_checks

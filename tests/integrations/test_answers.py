@@ -1,4 +1,4 @@
-"""Requests that mostly fail hold back the bake time, and nothing else (R69)."""
+"""Which requests count as failed, and what that does to the bake time (R69)."""
 
 import asyncio
 from contextlib import suppress
@@ -12,6 +12,7 @@ from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.integrations.asgi import NodeMiddleware
 from peerupgrade.integrations.django import node_middleware
 from peerupgrade.runtime.node import internals_of
+from peerupgrade.runtime.program.answers import Answers
 
 
 async def application(scope, _receive, send):
@@ -100,3 +101,21 @@ def test_an_error_that_django_cannot_turn_into_an_answer_counts(error, times):
         with pytest.raises(type(error)):
             node_middleware(node)(view)(SimpleNamespace(method="GET", path="/", path_info="/"))
     assert internals_of(node).answers.failures(0) == (times, times)
+
+
+def test_an_outage_shows_within_seconds_however_many_requests_have_succeeded():
+    answers = Answers()
+
+    def after(now_s, status, times):
+        for _ in range(times):
+            answers.count(status)
+        return answers.has_just_failed(now_s)
+
+    assert not after(0.0, 200, 10_000)
+    assert not after(3.0, 500, 4)
+    assert after(6.0, 500, 1)
+    assert answers.failures(6.0) == (0, 0)
+    assert after(600.0, 500, 0)  # the clients have given up
+    assert after(603.0, 500, 5)
+    assert after(606.0, 200, 100)
+    assert not after(640.0, 200, 100)
