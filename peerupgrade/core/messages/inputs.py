@@ -303,10 +303,12 @@ class Stop(Struct, frozen=True):
 
     With `leave`, it leaves the cluster. Otherwise it stays a member that is out of service
     ("away"). `has_failed` says that its application has failed, so that leaving counts as a crash.
+    `is_expected_back` says that nobody has chosen to leave, so the stop may be part of a restart.
     """
 
     leave: bool
     has_failed: bool = False
+    is_expected_back: bool = False
 
 
 Input: TypeAlias = (

@@ -16,6 +16,9 @@ from peerupgrade.core.model.notes import HealthWait, SwitchObstacle, read_failur
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Version
 
+# How long a raise waits for a node that was stopped with the old release. A reboot takes less.
+EXPECTED_BACK_MS = 300_000
+
 
 class MembershipState(StrEnum):
     """Whether a member serves, may not serve yet (standby), or is stopped or upgrading (away)."""
