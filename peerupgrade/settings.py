@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from math import copysign
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self, SupportsIndex, TypeAlias
 
 from msgspec import Meta
 
@@ -45,6 +45,10 @@ _AUTO = "auto"  # the default of `gossip`, which is replaced by an address
 # must tell it from an explicit 0, or it would lose its bake time. None fails the first need, and a
 # subclass of float is lost in JSON. The sign of a zero survives every kind of copy.
 _BAKE_NOT_GIVEN = -0.0
+# The default of `on_stop` must equal "leave", but only an explicit "leave" says that the node will
+# not return (R70). YAML refuses a subclass of str, so the default is a plain string that is told
+# from all others by its identity. Copies keep that; JSON and YAML make it an explicit "leave".
+_STOP_NOT_GIVEN: Any = "LEAVE".lower()
 
 NODE = "Node"
 VERSION = "Version"
@@ -271,8 +275,13 @@ class Settings:
     ] = 30.0
     on_stop: Annotated[
         Literal["leave", "stay"],
-        about(MEMBERSHIP, "Whether a stopped node leaves the cluster or stays a member."),
-    ] = "leave"
+        about(
+            MEMBERSHIP,
+            "Whether a stopped node leaves the cluster or stays a member. If this is not given, the"
+            " node leaves, but where nodes are upgraded in place, a raise waits up to five minutes"
+            " for its return.",
+        ),
+    ] = _STOP_NOT_GIVEN
     stop_timeout_s: Annotated[
         Seconds, about(MEMBERSHIP, "Seconds that an orderly stop may take.")
     ] = 10.0
@@ -471,6 +480,13 @@ class Settings:
         """
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
 
+    def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
+        """Let a pickled copy remember whether `on_stop` was given."""
+        rebuild, arguments, state, *_ = object.__reduce_ex__(self, protocol)
+        if not is_expected_back(self):
+            return rebuild, arguments, state
+        return _without_on_stop, (rebuild, arguments, state)
+
     def _normalise(self) -> None:
         """Give each field the one form that its copies have too."""
         values: dict[str, object] = {
@@ -588,6 +604,18 @@ class WorkerSettings(Settings):
 
 
 DECLARED = declarations(Settings)
+
+
+def is_expected_back(settings: Settings) -> bool:
+    """True if `on_stop` was not given, so that a stop may be the first half of a restart."""
+    return settings.on_stop is _STOP_NOT_GIVEN
+
+
+def _without_on_stop(rebuild: Any, arguments: tuple[Any, ...], state: object) -> object:
+    settings = rebuild(*arguments)
+    settings.__setstate__(state)
+    object.__setattr__(settings, "on_stop", _STOP_NOT_GIVEN)
+    return settings
 
 
 def ignored_variables(settings: Settings) -> str:

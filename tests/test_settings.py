@@ -15,7 +15,7 @@ from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.probes.installed_version import read_installed
 from peerupgrade.base.reading.sources import host_name, variable_name
-from peerupgrade.settings import DECLARED, ignored_variables
+from peerupgrade.settings import DECLARED, ignored_variables, is_expected_back
 from peerupgrade.testing import rolling
 
 GIVEN = {"name": "a", "installed": "1.0"}
@@ -255,3 +255,18 @@ def test_the_settings_of_a_node_can_be_patched(standalone):
             assert node.settings.zone == "z"
         assert node.settings is stand_in
     assert node.settings is settings
+
+
+@pytest.mark.parametrize("how", ["asdict", "replace", "deepcopy", "pickle"])
+@pytest.mark.parametrize("given", [{}, {"on_stop": "leave"}])
+def test_a_copy_knows_whether_on_stop_was_given(how, given):
+    settings = COPIES[how](Settings(**GIVEN, **given))
+    assert (settings.on_stop, type(settings.on_stop)) == ("leave", str)
+    assert is_expected_back(settings) == (not given)
+    assert not is_expected_back(replace(settings, on_stop="leave"))
+
+
+def test_a_variable_can_give_on_stop(monkeypatch):
+    assert is_expected_back(Settings.from_env(**GIVEN))
+    monkeypatch.setenv("PEERUPGRADE_ON_STOP", "leave")
+    assert not is_expected_back(Settings.from_env(**GIVEN))

@@ -392,8 +392,9 @@ class NodeCore:
                 return self.session.set_away(now, away)
             case Resign():
                 return self.mastership.hand_over(now)
-            case Stop(leave, has_failed):
+            case Stop(leave, has_failed, is_expected_back):
                 self.membership.registration.has_failed |= has_failed
+                self.membership.registration.is_expected_back = is_expected_back
                 return self.mastership.hand_over(now) + self.session.stop(now, leave)
             case _:
                 assert_never(event)

@@ -228,7 +228,8 @@ class Node(OldNode):
 
         Args:
             leave: Whether the node leaves the cluster. If not, it stays a member that is marked as
-                away (not serving). The default is the setting `on_stop`.
+                away (not serving). The default is the setting `on_stop`. With True, no raise
+                waits for the node's return.
         """
         note_own_end()
         lifetime = self._process.lifetime

@@ -13,6 +13,7 @@ from types import SimpleNamespace
 import pytest
 from redis.asyncio import Redis
 
+from peerupgrade import Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.core.explain import rollout_blockers
@@ -56,6 +57,22 @@ async def test_away(walk, gone):
     else:
         await walk.start("b", "2.0")
     await walk.freed("away", "b")
+    await walk.data_is("2.0")
+
+
+@walks("expected_back")
+@pytest.mark.parametrize("gone", [False, True])
+async def test_expected_back(walk, gone):
+    not_given = Settings(name="any", installed="1.0").on_stop
+    await walk.form("a", "b", on_stop=not_given)
+    await walk.again("a", "2.0", on_stop=not_given)
+    await walk.stop("b")
+    await walk.blocked("expected_back", "b", "start b again")
+    if gone:
+        await walk.obey("expected_back", "b", command="exclude b --reason retired")
+    else:
+        await walk.start("b", "2.0")
+        await walk.freed("expected_back", "b")
     await walk.data_is("2.0")
 
 

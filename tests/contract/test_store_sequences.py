@@ -163,7 +163,8 @@ class Sequence:
 
     def leave(self):
         node_id = self.draw(IDS)
-        return Leave(node_id, self.incarnation(node_id), self.draw(GENERATIONS))
+        incarnation, generation = self.incarnation(node_id), self.draw(GENERATIONS)
+        return Leave(node_id, incarnation, generation, is_expected_back=self.draw(st.booleans()))
 
     def exclude(self):
         node_id = self.draw(IDS)

@@ -20,7 +20,7 @@ from peerupgrade.core.messages.replies import (
 from peerupgrade.core.messages.requests import Admit, Exclude, FindSeeds, Init, Leave, Report
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.levels import level_with
-from peerupgrade.core.model.member import Member, MembershipState, Tombstone
+from peerupgrade.core.model.member import Member, MembershipState, StoppedNode, Tombstone
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import are_compatible
@@ -158,6 +158,7 @@ def _register(tx: Transaction, holder: Member | None, member: Member, rule: str)
         state.crashes = tuple(crash for crash in state.crashes if crash.id != member.id)
     elif holder is not None and holder.token != member.token:
         tx.note_crash(holder)
+    tx.forget_stopped(member.id)
     tx.replace_member(holder, member)
     acknowledged = member.acknowledged_revision
     return Admitted(member.incarnation, member.membership, rule, acknowledged, tx.view)
@@ -215,6 +216,7 @@ def _admitted_member(
         observes=request.observes,
         listed=request.listed,
         process=request.process,
+        is_upgraded_in_place=request.is_upgraded_in_place or _has_had_older(tx, request),
         has_woken=known.has_woken
         if again and known
         else request.ephemeral and request.incarnation > 0,
@@ -222,6 +224,15 @@ def _admitted_member(
         changed_at_ms=tx.now_ms,
         health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,
     )
+
+
+def _has_had_older(tx: Transaction, request: Admit) -> bool:
+    """True if the store knows that a node's name has had an older release (R70)."""
+    record = tx.state.record
+    before = tx.state.members.get(request.id) or tx.stopped_node(request.id)  # mutant: R70 name
+    if before is None or not has_formed(record):
+        return False
+    return before.is_upgraded_in_place or record.acting <= before.installed < request.installed
 
 
 def report(tx: Transaction, request: Report) -> Reply:
@@ -297,7 +308,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
     """Remove a member at its own request.
 
     If the request has a `linger_ms`, the member stops serving but stays registered for that long,
-    so that the acting version cannot rise before its successor has joined.
+    so that the acting version cannot rise before its successor has joined. If the node is
+    expected back, the store keeps a note about it.
     """
     record = tx.state.record
     if record is None or request.generation != record.generation:
@@ -307,6 +319,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
         return NotMember(tx.view)
     if request.has_failed:
         tx.note_crash(known)
+    note = StoppedNode(known.id, known.installed, tx.now_ms, known.is_upgraded_in_place)
+    stopped = note if request.is_expected_back else None
     if request.linger_ms:
         lingering = replace(
             known,
@@ -318,7 +332,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
         )
         tx.put_member(lingering)
     else:
-        tx.remove_member(request.id)
+        tx.remove_member(request.id, stopped)
+    tx.forget_stopped(request.id, stopped)
     why, is_routine = f"installed {known.installed}", known.ephemeral or request.linger_ms > 0
     tx.add_history(HistoryKind.LEFT, request.id, why, record, is_routine=is_routine)
     return Done(tx.view)
@@ -340,6 +355,12 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     if untrusted is not None:
         return untrusted
     known = state.members.get(request.id)
+    why = f"{request.id}: {request.reason}"
+    if known is None and not request.token and tx.stopped_node(request.id):
+        tx.remove_member(request.id)  # it has left already, but this tells the master
+        tx.forget_stopped(request.id)
+        tx.add_history(HistoryKind.EXCLUDED, request.by, why, record)
+        return Done(tx.view)
     if known is None:
         return NotMember(tx.view, state.excluded.get(request.id))
     if known.incarnation != request.incarnation:  # R2: it came back meanwhile; mutant: R2b
@@ -348,6 +369,7 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     if rule:
         return Refused(rule, tx.view, other=known)
     tx.remove_member(request.id)
+    tx.forget_stopped(request.id)
     if request.token:
         tx.note_crash(known)
     for old in [
@@ -366,7 +388,6 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
         by_lease=bool(request.token),
     )
     tx.broadcasts.append(MemberExcluded(request.id, known.incarnation))
-    why = f"{request.id}: {request.reason}"
     is_routine = known.ephemeral and bool(request.token)
     if record.data_layout.is_own_store:
         tx.add_history(HistoryKind.EXCLUDED, request.by, why, record, is_routine=is_routine)

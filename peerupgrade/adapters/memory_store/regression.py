@@ -140,7 +140,7 @@ def _attached_member(tx: Transaction, member: Member, known: Member | None) -> M
     state = tx.state
     state.incarnations = max(state.incarnations, member.incarnation)
     incarnation, joined_at_ms = member.incarnation, tx.now_ms
-    health_since_ms = tx.now_ms
+    health_since_ms, was_upgraded = tx.now_ms, known is not None and known.is_upgraded_in_place
     if known is not None and known.token == member.token:
         incarnation, joined_at_ms = known.incarnation, known.joined_at_ms
         health_since_ms = tx.health_since_ms(known, member.health)
@@ -155,6 +155,7 @@ def _attached_member(tx: Transaction, member: Member, known: Member | None) -> M
         joined_at_ms=joined_at_ms,
         changed_at_ms=tx.now_ms,
         health_since_ms=health_since_ms,
+        is_upgraded_in_place=member.is_upgraded_in_place or was_upgraded,
     )
 
 
@@ -168,7 +169,7 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
     state = tx.state
     tx.remove_all_members()
     state.record = replace(persisted, master="")
-    state.master_token = ""
+    state.master_token, state.stopped = "", persisted.awaited
     tx.begin_quarantine(request.quarantine_ms)
     tx.add_history(
         HistoryKind.RECORD_RESTORED,

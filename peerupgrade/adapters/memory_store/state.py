@@ -21,11 +21,13 @@ from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredDocume
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import (
+    STOPPED_MAX,
     Crash,
     Health,
     Member,
     MembershipState,
     Slot,
+    StoppedNode,
     Tombstone,
     crash_of,
     is_healthy,
@@ -213,6 +215,7 @@ class StoreState:
     crashes: tuple[Crash, ...] = ()
     bake_due_ms: int = 0
     refused_release: RefusedRelease | None = None
+    stopped: tuple[StoppedNode, ...] = ()
 
     def incarnation_of(self, node_id: str) -> int:
         """Return the number that a node got when it joined, or 0 if it may not write.
@@ -409,10 +412,21 @@ class Transaction:
         if known is not None and known.token != member.token:
             self.broadcasts.append(MemberReplaced(known.id, known.incarnation))
 
-    def remove_member(self, node_id: str) -> None:
-        """Remove a member and notify the master."""
-        del self.state.members[node_id]
-        self._member_changed(node_id, None)
+    def remove_member(self, node_id: str, stopped: StoppedNode | None = None) -> None:
+        """Remove a member and notify the master; with `stopped`, as one that is expected back."""
+        self.state.members.pop(node_id, None)
+        self._member_changed(node_id, None, stopped)
+
+    def stopped_node(self, node_id: str) -> StoppedNode | None:
+        """Return the note that the node with this name is expected back, if there is one."""
+        return next((node for node in self.state.stopped if node.id == node_id), None)
+
+    def forget_stopped(self, node_id: str, newer: StoppedNode | None = None) -> None:
+        """Remove the note about a name and those that have expired, and add `newer` if given."""
+        kept = [
+            n for n in self.state.stopped if n.id != node_id and self.now_ms < n.expected_until_ms
+        ]
+        self.state.stopped = tuple([*kept, newer] if newer else kept)[-STOPPED_MAX:]
 
     def note_crash(self, member: Member) -> None:
         """Remember that a member has ended suddenly (R58), and forget those of other releases."""
@@ -438,9 +452,11 @@ class Transaction:
         self.state.members.clear()
         self.state.slots.clear()
 
-    def _member_changed(self, node_id: str, member: Member | None) -> None:
+    def _member_changed(
+        self, node_id: str, member: Member | None, stopped: StoppedNode | None = None
+    ) -> None:
         self.state.members_revision += 1
-        self.broadcasts.append(MemberChanged(node_id, member, self.state.members_revision))
+        self.broadcasts.append(MemberChanged(node_id, member, self.state.members_revision, stopped))
 
     def skip_forgotten_numbers(self, known: int, record: ClusterRecord) -> int:
         """Return a counter value that is higher than any that the store may have lost (R30).
@@ -513,6 +529,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         crashes=state.crashes,
         bake_due_ms=state.bake_due_ms,
         refused_release=state.refused_release,
+        stopped=state.stopped,
     )
 
 

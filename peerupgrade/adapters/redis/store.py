@@ -100,7 +100,7 @@ from peerupgrade.core.messages.requests import (
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.levels import level_with
-from peerupgrade.core.model.member import Crash, Member, MembershipState, Tombstone
+from peerupgrade.core.model.member import Crash, Member, MembershipState, StoppedNode, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
@@ -129,10 +129,10 @@ _NAMES: Mapping[type[Request], str] = {
 _DOING = {kind: name.replace("_", " ") for kind, name in _NAMES.items()}
 _PARTS: Mapping[type[Request], tuple[str, ...]] = {
     **dict.fromkeys((*_DATA_REQUESTS, ReadSnapshot), ("_data",)),
-    Admit: ("_crashes", "_reverts"),
+    Admit: ("_crashes", "_reverts", "_stopped"),
     Attach: ("_reverts",),
-    Leave: ("_crashes",),
-    Exclude: ("_crashes",),
+    Leave: ("_crashes", "_stopped"),
+    Exclude: ("_crashes", "_stopped"),
 }
 _FIRST = ("_clock", "_server", "_receipts")
 _SCRIPTS = {
@@ -573,6 +573,7 @@ def _snapshot(
         refused_commit=_noted(fields, "_refused_commit", RefusedCommit),
         refused_release=_noted(fields, "_refused_release", RefusedRelease),
         crashes=_noted(fields, "_crashes", tuple[Crash, ...]) or (),
+        stopped=_noted(fields, "_stopped", tuple[StoppedNode, ...]) or (),
         bake_due_ms=_number(fields, "_bake_due_ms"),
     )
 

@@ -23,6 +23,7 @@ _RECORDED = {
 }
 # Their inputs say why, in words.
 _WITH_REASON = {
+    DecisionKind.AWAITING: "The raise waits up to five minutes for stopped nodes to return",
     DecisionKind.DOWNGRADE_REFUSED: "The requested downgrade is not possible",
     DecisionKind.ROLLOUT_ADJUSTED: "The rollout has changed its plan",
     DecisionKind.ROLLOUT_PAUSED: "The rollout has paused itself",

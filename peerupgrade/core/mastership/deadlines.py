@@ -5,6 +5,7 @@ from __future__ import annotations
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
 from peerupgrade.core.raising.bake import bake_deadlines_ms
+from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.schema_bake import schema_deadlines_ms
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
@@ -32,6 +33,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     record = snapshot.record
     moments = [snapshot.quarantine_until_ms, soaks_until_ms(snapshot)]
     moments.append(witnesses_heard_at_ms(snapshot))
+    moments += [node.expected_until_ms for node in awaited_nodes(snapshot, now_ms)]
     moments += exclusion_times_ms(snapshot, since_ms)
     if record is not None and record.hold is not None:
         moments.append(record.hold.until_ms)

@@ -77,6 +77,7 @@ from peerupgrade.core.raising.decision_filter import (
     may_allow_decision,
     still_awaited,
 )
+from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.reasons.cluster_reasons import refusal_text
 from peerupgrade.core.rollout.order import should_hand_over
@@ -668,4 +669,6 @@ class Master:
 
 def _is_timed(decision: Decision, snapshot: Snapshot) -> bool:
     has_waited = decision.kind is DecisionKind.RAISED and witnesses_heard_at_ms(snapshot) > 0
+    if decision.kind in (DecisionKind.FLOOR, DecisionKind.AWAITED):
+        return bool(awaited_nodes(snapshot, snapshot.now_ms))  # by the clock at the last read
     return has_waited or decision.kind in _TIMED

@@ -18,6 +18,7 @@ from peerupgrade.core.membership.announcement import (
 from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.record_events import record_events
 from peerupgrade.core.membership.registration import Stray, Wait
+from peerupgrade.core.membership.reports import earlier_release
 from peerupgrade.core.membership.switching import incompatibility, owed_switch, with_switch_owed
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.effects import (
@@ -178,11 +179,17 @@ class Follower:
         """Return the node's state to save, with the facts of its admission added.
 
         These are the number of the node's registration (incarnation), the random token with which
-        it was admitted, and the address of the store that admitted it.
+        it was admitted, the address of the store that admitted it, and its oldest release.
         """
-        store = self._own.config.store
+        own = self._own
+        state, installed = own.disk.newest, own.config.installed
+        earlier = earlier_release(state, own.view.record if own.view else None) or installed
         return replace(
-            self._own.disk.newest, incarnation=incarnation, admitted_token=token, store=store
+            state,
+            incarnation=incarnation,
+            admitted_token=token,
+            store=own.config.store,
+            oldest_release=min(earlier, installed),
         )
 
     def with_record(self, state: PersistedState, record: ClusterRecord) -> PersistedState:

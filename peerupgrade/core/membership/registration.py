@@ -22,6 +22,7 @@ from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.reports import (
     Reported,
     acknowledged_revision,
+    earlier_release,
     make_admission,
     make_member,
     make_report,
@@ -105,6 +106,7 @@ class Registration:
         reports_again: Whether the next report is the second since a missed verification.
         renew: Whether to send a report even if nothing has changed.
         has_failed: Whether the node stops because its application has failed.
+        is_expected_back: Whether the node stops without anybody having chosen that it leaves.
     """
 
     registered: bool = False
@@ -117,6 +119,7 @@ class Registration:
     reports_again: bool = False
     renew: bool = False
     has_failed: bool = False
+    is_expected_back: bool = False
 
     def end(self) -> None:
         """Note that the node is no longer registered, so that it will ask to join again."""
@@ -245,9 +248,10 @@ class Registration:
             if record_mark(view) != self.refused_at:
                 if not self.registered:
                     self.renew = False  # an admission confirms as much as a report
-                return make_admission(
+                request = make_admission(
                     facts.config, facts.saved, number, facts.health, facts.process
                 )
+                return replace(request, is_upgraded_in_place=_has_had_older(facts, record))
             return self._report(facts, record, number) if admitted else None
         return self._report(facts, record, number)
 
@@ -265,7 +269,11 @@ class Registration:
         incarnation = facts.saved.incarnation
         if leave:
             config = facts.config
-            return Leave(config.id, incarnation, generation, config.linger_ms, self.has_failed)
+            # A server may never use a worker's name again, so a worker only lingers (R52).
+            returns = self.is_expected_back and not (config.ephemeral or config.linger_ms)
+            return Leave(
+                config.id, incarnation, generation, config.linger_ms, self.has_failed, returns
+            )
         away = replace(self.reported, membership=MembershipState.AWAY)
         return make_report(facts.config, incarnation, generation, away, number)
 
@@ -308,7 +316,8 @@ class Registration:
             process=facts.process,
         )
         member_state = self.member_state if serves else MembershipState.STANDBY
-        return make_member(facts.config, facts.saved, number, member_state, due)
+        member = make_member(facts.config, facts.saved, number, member_state, due)
+        return replace(member, is_upgraded_in_place=serves and _has_had_older(facts, saved))
 
     def _report(self, facts: NodeFacts, record: ClusterRecord, number: int) -> Report | None:
         due = self._due_report(facts, record)
@@ -352,6 +361,12 @@ class Registration:
                 failure="",
             )
         return due
+
+
+def _has_had_older(facts: NodeFacts, record: ClusterRecord | None) -> bool:
+    """True if the node's disk shows that it was upgraded in place (R70)."""
+    earlier = earlier_release(facts.saved, record)
+    return earlier is not None and earlier < facts.config.installed  # mutant: R70 disk
 
 
 def _is_outdated(request: Admit, config: NodeConfig) -> bool:

@@ -160,6 +160,16 @@ def _announced(config: NodeConfig) -> dict[str, Any]:
     }
 
 
+def earlier_release(saved: PersistedState, record: ClusterRecord | None) -> Version | None:
+    """Return the oldest release that this node has had; None if it has missed a raise since.
+
+    A name that is used only for every other release, as in blue-green deploys, misses each second
+    raise. Such a node replaces another one, and is not upgraded in place (R70).
+    """
+    is_current = saved.record and record and saved.record.acting == record.acting
+    return saved.oldest_release if is_current else None
+
+
 def make_admission(
     config: NodeConfig,
     saved: PersistedState,

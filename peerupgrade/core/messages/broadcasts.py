@@ -6,7 +6,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.member import Member, StoppedNode
 from peerupgrade.core.model.record import ClusterRecord
 
 
@@ -17,11 +17,15 @@ class RecordChanged(Struct, frozen=True):
 
 
 class MemberChanged(Struct, frozen=True):
-    """The broadcast that a member has changed, or was removed if `member` is None."""
+    """The broadcast that a member has changed, or was removed if `member` is None.
+
+    `stopped` is set if the removed member is expected back.
+    """
 
     id: str
     member: Member | None
     members_revision: int
+    stopped: StoppedNode | None = None
 
 
 class FloorAcknowledged(Struct, frozen=True):

@@ -52,6 +52,8 @@ class PersistedState(Struct, frozen=True):
     confirmed: Annotated[Version | None, levels.ANY] = None
     # The acting version before that of `record`, until the switch from it has succeeded.
     owed_from: Annotated[Version | None, levels.ANY] = None
+    # The oldest release that it was admitted with, since it last missed a raise (R70).
+    oldest_release: Annotated[Version | None, levels.ANY] = None
 
 
 class Requester(StrEnum):

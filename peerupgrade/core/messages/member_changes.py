@@ -17,6 +17,7 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
     The result is None if a change was missed, so that the store must be read again.
     """
     members, slots, revision = dict(snapshot.members), snapshot.slots, snapshot.members_revision
+    stopped = {node.id: node for node in snapshot.stopped}
     for change in changes:
         if change.members_revision <= revision:
             continue
@@ -27,10 +28,15 @@ def with_changes(snapshot: Snapshot, changes: Sequence[MemberChanged]) -> Snapsh
             members.pop(change.id, None)
         else:
             members[change.id] = change.member
+        stopped.pop(change.id, None)
+        if change.stopped is not None:  # mutant: R70 broadcast
+            stopped[change.id] = change.stopped
         slot = slots.get(change.id)
         if slot is not None and change.member and change.member.membership is MembershipState.AWAY:
             slots = {**slots, change.id: replace(slot, was_away=True)}  # the store does the same
-    return snapshot.updated(members=members, members_revision=revision, slots=slots)
+    return snapshot.updated(
+        members=members, members_revision=revision, slots=slots, stopped=tuple(stopped.values())
+    )
 
 
 def with_acknowledgements(snapshot: Snapshot, messages: Sequence[FloorAcknowledged]) -> Snapshot:

@@ -126,6 +126,7 @@ class Admit(Struct, frozen=True):
     observes: bool = False
     listed: Version | None = None  # as for `Member`
     process: ProcessReport = NOTHING_SEEN
+    is_upgraded_in_place: bool = False  # whether its disk shows that; see `Member`
 
 
 class Report(Struct, frozen=True):
@@ -166,10 +167,13 @@ class Leave(Struct, frozen=True):
     generation: str
     linger_ms: int = 0
     has_failed: bool = False  # whether its application has failed, which counts as a crash (R58)
+    is_expected_back: bool = False  # whether the store keeps a `StoppedNode` about it (R70)
 
 
 class Exclude(Struct, frozen=True):
     """Remove an unreachable member. Its node can return only by starting and registering anew.
+
+    An operator can also name a stopped node that is expected back, which ends the wait for it.
 
     Attributes:
         incarnation: The number of the registration to remove. The request does nothing if the node

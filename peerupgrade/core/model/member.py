@@ -18,6 +18,7 @@ from peerupgrade.core.model.versions import Version
 
 # How long a raise waits for a node that was stopped with the old release. A reboot takes less.
 EXPECTED_BACK_MS = 300_000
+STOPPED_MAX = 50  # the store remembers only the latest stops, because most scripts read them all
 
 
 class MembershipState(StrEnum):
@@ -154,6 +155,8 @@ class Member(Struct, frozen=True):
     observes: Annotated[bool, levels.ANY] = False  # whether it is an observer (R54)
     listed: Annotated[Version | None, levels.ANY] = None  # the end of its list of versions (R60)
     process: Annotated[ProcessReport, levels.ANY] = NOTHING_SEEN
+    # Whether it has had an older release under the same name (R70).
+    is_upgraded_in_place: Annotated[bool, levels.ANY] = False
 
     @property
     def seen_at_ms(self) -> int:
@@ -201,6 +204,20 @@ class Member(Struct, frozen=True):
     def has_lease_ended(self, now_ms: int) -> bool:
         """True once the member's lease has expired; `now_ms` is on the store's clock."""
         return self.lease_ms > 0 and now_ms >= self.lease_until_ms
+
+
+class StoppedNode(Struct, frozen=True):
+    """The store's note about a node that has left at its stop, but is expected back (R70)."""
+
+    id: str
+    installed: Version
+    at_ms: int
+    is_upgraded_in_place: bool = False
+
+    @property
+    def expected_until_ms(self) -> int:
+        """When a raise stops waiting for the node, by the store's clock."""
+        return self.at_ms + EXPECTED_BACK_MS
 
 
 class Crash(Struct, frozen=True):

@@ -18,6 +18,7 @@ from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
+from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.old_names import OldClusterRecord
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
@@ -222,6 +223,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     bake: Annotated[Bake | None, levels.BAKE_TIME] = None
     level_bake: Annotated[LevelBake | None, levels.ANY] = None
     schema_bakes: Annotated[tuple[SchemaBake, ...], levels.ANY] = ()
+    # The stopped nodes that the raise waits for. A wiped store gets them back from here (R70).
+    awaited: Annotated[tuple[StoppedNode, ...], levels.ANY] = ()
 
     @property
     def era(self) -> int:

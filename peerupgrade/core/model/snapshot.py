@@ -12,7 +12,14 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.hooks import HookState
-from peerupgrade.core.model.member import Crash, Member, MembershipState, Slot, Tombstone
+from peerupgrade.core.model.member import (
+    Crash,
+    Member,
+    MembershipState,
+    Slot,
+    StoppedNode,
+    Tombstone,
+)
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.partitions import split_part_name
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, RolloutRecord, has_formed
@@ -77,6 +84,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     refused_release: RefusedRelease | None = None
     crashes: tuple[Crash, ...] = ()  # the first and the latest ones of one release
     bake_due_ms: int = 0  # when the first master took office after the end of a bake time
+    stopped: tuple[StoppedNode, ...] = ()  # oldest first; some may have expired
 
     @cached_property
     def kept(self) -> dict[object, Any]:

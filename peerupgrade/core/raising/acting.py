@@ -34,7 +34,7 @@ from peerupgrade.base.wording.described import Described
 from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import HookPhase, Job
-from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX
+from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
 from peerupgrade.core.model.record import (
     ClusterRecord,
     CompletedUpgrade,
@@ -67,6 +67,7 @@ from peerupgrade.core.raising.downgrade import (
     obstacles,
     refuse_downgrade,
 )
+from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.level import next_level
 from peerupgrade.core.raising.probation import (
     begin_probation,
@@ -95,6 +96,8 @@ class DecisionKind(Described):
     BAKE_WATCHED = "bake watched", "The master has checked the bake time of contractions."
     BAKED = "baked", "The bake time is over; the version or the level will rise."
     BAKE_VOID = "bake void", "An older release has joined, or a program does not work."
+    AWAITING = "awaiting", "The raise waits for stopped nodes that are expected back."
+    AWAITED = "awaited", "No stopped node is expected back any longer."
     FLOOR = "floor", "Older nodes are no longer admitted, because the acting version will rise."
     FLOOR_WITHDRAWN = "floor withdrawn", "The raise was given up, for example because of a hold."
     PROBATION = (
@@ -231,6 +234,7 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         or _after_raise(snapshot, record, now_ms, knowledge)
         or _begin_raise(snapshot, record, now_ms)
         or _raise_level(snapshot, record)
+        or _track_awaited(snapshot, record, now_ms)
     )
 
 
@@ -392,10 +396,20 @@ def _begin_raise(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decis
         return None
     if is_raise_blocked(snapshot, now_ms):
         return None
-    floor = with_announced_hooks(replace(record, floor=target), snapshot)
+    floor = with_announced_hooks(replace(record, floor=target, awaited=()), snapshot)
     # The floor rises first, so that older releases stay out even if a failover loses the raise
     # (R27).
     return Decision(DecisionKind.FLOOR, floor, _inputs(snapshot))  # mutant: R27b
+
+
+def _track_awaited(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
+    """Copy the nodes that the raise waits for into the record, which members save to disk."""
+    awaited = awaited_nodes(snapshot, now_ms)
+    if awaited == record.awaited:  # mutant: R70 wipe
+        return None
+    kind = DecisionKind.AWAITING if awaited else DecisionKind.AWAITED
+    names = join_names([node.id for node in awaited or record.awaited])
+    return Decision(kind, replace(record, awaited=awaited), names, is_routine=True)
 
 
 def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
@@ -413,11 +427,12 @@ def _continue_raise(
     """Return the master's next step in an announced rise of the acting version.
 
     The step gives the rise up if an operator's hold, a freeze or a rollout forbids it, if a member
-    has an older release, if a newer one has superseded it, or if its bake time has started over.
-    The result is None while the master must wait.
+    or an awaited node has an older release, if a newer one has superseded it, or if its bake time
+    has started over. The result is None while the master must wait.
     """
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
+    is_held |= bool(awaited_nodes(snapshot, now_ms))  # mutant: R70 floor
     if record.bake is not None and record.downgraded_from is None:
         is_held |= not record.bake.is_over  # mutant: R58 floor
     if lowest is None or lowest < target or is_held or _is_superseded(record, lowest):

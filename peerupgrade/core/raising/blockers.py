@@ -45,6 +45,7 @@ from peerupgrade.core.model.snapshot import (
 )
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
+from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import withdrawal_blockers
 from peerupgrade.core.raising.startups import startups_before_raise
 from peerupgrade.core.raising.undisturbed import blamed_members
@@ -273,6 +274,9 @@ def _raise_blockers(
     yield from raise_holds(record, now_ms)
     if record.downgraded_from is None:  # else the cluster returns to a version that it has run
         yield from bake_blockers(snapshot, now_ms)  # mutant: R50
+    awaited = awaited_nodes(snapshot, now_ms)  # mutant: R70
+    for node in awaited:
+        yield members.expected_back(node, now_ms)
     if record.is_raising and now_ms < witnesses_heard_at_ms(snapshot):  # mutant: R63
         yield cluster.anonymous_store(record, witnesses_heard_at_ms(snapshot) - now_ms)
     target = raise_target(snapshot, record)

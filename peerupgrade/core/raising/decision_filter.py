@@ -117,6 +117,8 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     if not snapshot.members or changed.awaits_contraction:
         return True
     known = snapshot.members.get(name)
+    if snapshot.stopped and changed.is_upgraded_in_place and known is None:
+        return True  # the stopped nodes may be expected back now (R70)
     least = record.floor if known is None else known.installed
     if changed.installed < least:
         return True

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from peerupgrade.core.model.member import (
     HealthState,
     Member,
+    StoppedNode,
     health_text,
 )
 from peerupgrade.core.model.names import join_names
@@ -133,6 +134,21 @@ def away(member: Member, acting: Version | None = None) -> Blocker:
     evidence = f"{member.id} {predicate}, and its release {member.installed} can no longer join"
     remedy = f"start {member.id} with {acting} or newer"
     return Blocker(away.code, member.id, member.changed_at_ms, evidence, remedy, may_be_gone=True)
+
+
+@reason("Wait, start it again, or exclude it.", Trait.IN_PROGRESS)
+def expected_back(node: StoppedNode, now_ms: int) -> Blocker:
+    """A node was stopped with an older release less than five minutes ago, and may return (R70)."""
+    left_s = -(-(node.expected_until_ms - now_ms) // 1000)
+    return Blocker(
+        expected_back.code,
+        node.id,
+        node.at_ms,
+        f"{node.id} was stopped with {node.installed} installed, and is expected back; the raise"
+        f" waits for it for another {left_s} s",
+        f"wait, or start {node.id} again; or, if it will not return with {node.installed}:"
+        f" peerupgrade exclude {node.id} --reason retired",
+    )
 
 
 @reason(

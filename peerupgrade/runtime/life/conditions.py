@@ -21,6 +21,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.blockers import raise_holds
+from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.refusals import (
     may_be_foreign,
     other_store_error,
@@ -376,9 +377,11 @@ class NodeConditions:
 
 
 def _can_raise_alone(snapshot: Snapshot, config: NodeConfig, operating: Version) -> bool:
-    """Return True if a node is the only member, and no hold or hook delays its raise."""
+    """Return True if a node is the only member, and nothing is known to delay its raise."""
     record = snapshot.record
     if record is None or set(snapshot.members) != {config.id}:
+        return False
+    if awaited_nodes(snapshot, snapshot.now_ms):
         return False
     has_hooks = any(version > operating for version in config.steps.get(HookPhase.BEFORE, ()))
     return not (has_hooks or record.rollout or any(raise_holds(record, snapshot.now_ms)))

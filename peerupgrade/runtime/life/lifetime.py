@@ -55,7 +55,7 @@ from peerupgrade.runtime.program.guards import (
     Guards,
 )
 from peerupgrade.runtime.resources.connections import open_ports
-from peerupgrade.settings import ignored_variables
+from peerupgrade.settings import ignored_variables, is_expected_back
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations
@@ -342,7 +342,8 @@ class Lifetime:
         if connected is None or not self._advance(Trigger.STOP):
             return
         has_failed |= self.has_crashed or bool(self.watch and self.watch.has_failed)
-        stop = Stop(settings.on_stop == "leave" if leave is None else leave, has_failed=has_failed)
+        leaves = settings.on_stop == "leave" if leave is None else leave
+        stop = Stop(leaves, has_failed, leave is None and is_expected_back(settings))
         try:
             await self._http.aclose()
             await sign_off(connected, self.guards, settings, stop)

@@ -525,7 +525,7 @@ class Operations:
                 raise unverified_error()
 
     async def exclude(self, name: str, by: str, reason: str, confirm_stopped: bool) -> None:
-        """Remove a member, so that the cluster no longer waits for it.
+        """Remove a member, or a node that is expected back, so that nothing waits for it.
 
         `by` names the operator. `confirm_stopped` says whether the operator has checked that the
         member's process no longer runs.
@@ -538,9 +538,10 @@ class Operations:
         snapshot = await self._snapshot()
         # The member may already be excluded, but not yet in every partition of the shared data.
         known = snapshot.members.get(name) or snapshot.excluded.get(name)
-        if known is None:
+        if known is None and all(node.id != name for node in snapshot.stopped):
             raise UnknownMemberError(name)
-        await self.submit(Exclude(name, by, reason, confirm_stopped, known.incarnation))
+        incarnation = known.incarnation if known is not None else 0
+        await self.submit(Exclude(name, by, reason, confirm_stopped, incarnation))
 
     async def resign(self) -> bool:
         """Hand the master role to another node; return False if this node is not the master."""

@@ -64,13 +64,14 @@ class Clusters:
                 await visitor.operations.submit(ReleaseHold(_BY, kind=kind))
 
     async def forget(self, stopped: list[Member]) -> None:
-        """Exclude the members that processes have left behind, unless they have started again."""
+        """Exclude the nodes that stopped processes have left behind, unless they run again."""
         tokens = {member.token for member in stopped}
         for visitor, snapshot in await self._read():
-            for member in snapshot.members.values():
-                if member.token in tokens:
-                    with suppress(RefusedError, UnknownMemberError):
-                        await visitor.operations.exclude(member.id, _BY, "stopped", True)
+            names = [member.id for member in snapshot.members.values() if member.token in tokens]
+            names += [node.id for node in snapshot.stopped if node.id not in snapshot.members]
+            for name in names:
+                with suppress(RefusedError, UnknownMemberError):
+                    await visitor.operations.exclude(name, _BY, "stopped", True)
 
     async def end_bake(self) -> None:
         """End every bake time that has begun."""

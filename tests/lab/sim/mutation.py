@@ -79,7 +79,7 @@ def noticing_test(rule, known=""):
     sim, core = ROOT / "tests" / "lab" / "sim", ROOT / "tests" / "core"
     of_module = [path for path in core.glob("test_*.py") if f"{mutant.module} " in path.read_text()]
     scenarios = [sim / f"test_{name}.py" for name in _SCENARIOS]
-    others = [of_module, [core], scenarios]
+    others = [of_module, [core], scenarios, [ROOT / "tests" / "runtime" / "test_expected_back.py"]]
     if mutant in RUNTIME_MUTANTS:
         others = [[ROOT / "tests" / name for name in _OF_RUNTIME]]
         os.environ.setdefault("TESTS_WAIT_S", "20")

@@ -175,15 +175,17 @@ local function tombstone(id)
 end
 
 -- Tells the master about a changed member. `stored` is the member as JSON, or '""' if it was removed.
-local function member_changed(id, stored)
+-- `stopped` is the note about a removed member that is expected back.
+local function member_changed(id, stored, stopped)
+  local note = stopped and ',"stopped":' .. cjson.encode(cjson.encode(stopped)) or ''
   local revision = redis.call('HINCRBY', RECORD, '_members_revision', 1)
   publish_json(MEMBERS_CHANNEL, '{"kind":"member","id":' .. cjson.encode(id)
-    .. ',"members_revision":"' .. text(revision) .. '","member":' .. stored .. '}')
+    .. ',"members_revision":"' .. text(revision) .. '","member":' .. stored .. note .. '}')
 end
 
-local function remove_member(id)
+local function remove_member(id, stopped)
   redis.call('HDEL', MEMBERS, id)
-  member_changed(id, '""')
+  member_changed(id, '""', stopped)
 end
 
 -- True unless the member has confirmed that it operates at the acting version.

@@ -91,6 +91,17 @@ local function standby_rule()
   return ''
 end
 
+-- True if the store knows that the node's name has had an older release (R70).
+local function has_had_older()
+  local before = known or stopped_node(request.id)
+  if not before or record.acting == '' then
+    return false
+  end
+  local key = before.installed_key or before.installed.key
+  return before.is_upgraded_in_place == '1' or before.is_upgraded_in_place == true
+    or (record.acting_key <= key and key < request.installed_key)
+end
+
 local rule = standby_rule()
 -- These rules stop applying by themselves, so even a new node waits on standby. As a member, the previous
 -- release makes the master withdraw a raise (R59).
@@ -182,10 +193,12 @@ replace_member(known, {
   listed = request.listed,
   listed_key = request.listed_key,
   process = request.process,
+  is_upgraded_in_place = has_had_older() and '1' or request.is_upgraded_in_place,
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),
   health_since_ms = keeps and (known.health_since_ms or '0') or text(now_ms),
 })
+forget_stopped(request.id)
 redis.call('HDEL', EXCLUDED, request.id) -- a later incarnation has taken the name
 return reply('admitted', incarnation, membership, rule, acknowledged_revision)

@@ -66,7 +66,7 @@ local function restore_record()
   record = persisted
   record.master = ''
   begin_quarantine()
-  put({_master_token = ''})
+  put({_master_token = '', _stopped = persisted.awaited}) -- a raise goes on waiting (R70)
   add_history('record restored', joining.id, 'the store had no record of this cluster', '')
 end
 
@@ -216,5 +216,8 @@ joining.lease_until_ms = lease_until(joining.lease_ms)
 joining.joined_at_ms = again and known.joined_at_ms or text(now_ms)
 joining.changed_at_ms = text(now_ms)
 joining.health_since_ms = again and health_since(known, joining.health) or text(now_ms)
+if known and known.is_upgraded_in_place == '1' then
+  joining.is_upgraded_in_place = '1'
+end
 replace_member(known, joining)
 return reply('attached', joining.incarnation, brings and 'restored' or '')

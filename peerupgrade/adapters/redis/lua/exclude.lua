@@ -4,7 +4,7 @@
 -- (R2). Without the operator's confirmation that the node is stopped, also refuses for a member
 -- without a lease, and while the store's side of the lease is running (R7). For a master, also
 -- refuses if the store is unverified, a newer mastership has begun (R1) or the lease was renewed
--- (R2).
+-- (R2). For a stopped node that is expected back, it only ends the wait (R70).
 local TOMBSTONE_MS = 30 * 24 * 3600 * 1000 -- longer than any lease or outage
 local BY_LEASE_MS = 3600 * 1000 -- shorter, since a node whose lease has ended stops by itself
 if not record or (record.identity ~= identity and quarantined()) then
@@ -18,6 +18,13 @@ if request.token ~= '' then
   end
 end
 local found, known = member(request.id)
+local why = request.id .. ': ' .. request.reason
+if not known and request.token == '' and stopped_node(request.id) then
+  remove_member(request.id) -- it has left already, but this tells the master
+  forget_stopped(request.id)
+  add_history('excluded', request.by, why, record.acting)
+  return reply('done')
+end
 if not known then
   return reply('not_member', tombstone(request.id))
 end
@@ -34,6 +41,7 @@ if request.confirm_stopped == '' then
   end
 end
 remove_member(request.id)
+forget_stopped(request.id)
 if request.token ~= '' then
   note_crash(known)
 end
@@ -55,7 +63,6 @@ redis.call('HSET', EXCLUDED, request.id, cjson.encode({
 }))
 publish(RECORD_CHANNEL, {kind = 'excluded', id = request.id, incarnation = known.incarnation})
 is_routine = known.ephemeral == '1' and request.token ~= ''
-local why = request.id .. ': ' .. request.reason
 if (record.partitions or '1') == '1' and (record.layout or '0') == '0' then
   add_history('excluded', request.by, why, record.acting)
 else -- a newer record makes the master tell every partition, which then refuses this writer (R38)

@@ -1,5 +1,6 @@
 -- leave: removes a member at its own request. Refuses any incarnation but the registered one.
 -- A worker stays on standby for one last lease, so that no raise locks its replacement out (R52).
+-- A node that is expected back leaves a note, for which a raise may wait (R70).
 if not record or request.generation ~= record.generation then
   return reply('unverified')
 end
@@ -10,14 +11,21 @@ end
 if request.has_failed == '1' then
   note_crash(known)
 end
+local stopped = request.is_expected_back == '1' and {
+  id = known.id,
+  installed = {key = known.installed_key, text = known.installed},
+  at_ms = text(now_ms),
+  is_upgraded_in_place = known.is_upgraded_in_place == '1',
+} or nil
 if request.linger_ms == '0' then
-  remove_member(request.id)
+  remove_member(request.id, stopped)
 else
   known.membership, known.operating, known.operating_key = 'standby', '', ''
   known.lease_ms, known.lease_until_ms = request.linger_ms, lease_until(request.linger_ms)
   known.changed_at_ms = text(now_ms)
   put_member(known)
 end
+forget_stopped(request.id, stopped)
 is_routine = known.ephemeral == '1' or request.linger_ms ~= '0'
 add_history('left', request.id, 'installed ' .. known.installed, record.acting)
 return reply('done')

@@ -149,6 +149,8 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Member.process, Membership.process, Admit.process, Report.process,
         Snapshot.crashes, StoreState.crashes, Snapshot.bake_due_ms, StoreState.bake_due_ms,
         Member.missed_at_ms, Snapshot.refused_release, StoreState.refused_release,
+        Snapshot.stopped, StoreState.stopped, ClusterRecord.awaited, MemberChanged.stopped,
+        Member.is_upgraded_in_place, Admit.is_upgraded_in_place, PersistedState.oldest_release,
         StoreState.writers,
         ClusterRecord.withdrawn_revision, Probation.began_at_ms, Probation.formats,
         Rollout.id, Rollout.by, Rollout.reason, Rollout.started_at_ms, Rollout.strategy,

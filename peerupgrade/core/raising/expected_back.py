@@ -1,0 +1,44 @@
+"""The wait of a raise for stopped nodes that are expected back (R70).
+
+Theory of operation: a node that stops with default settings leaves the cluster. That is right where
+a platform replaces nodes under new names. But where nodes are upgraded in place, the stop is often
+half of a restart, and a raise would lock that machine out. So the store keeps a `StoppedNode` until
+the name returns, is excluded, or five minutes have passed.
+
+No setting says which kind of cluster this is. It shows in the upgrade itself: some node has come
+back with the newer release under the name that it had before. The store sees that from the previous
+registration or the `StoppedNode`, and the node from its own disk. Either may be lost.
+
+The notes are kept beside the cluster record, so that a stop makes no member write to its disk. Only
+while a raise waits does the master copy them into the record, from which members can restore them.
+"""
+
+from __future__ import annotations
+
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import STOPPED_MAX, Member, StoppedNode
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
+
+
+def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
+    """Return the stopped nodes that a raise must wait for, because it would lock them out."""
+    if not snapshot.stopped or not snapshot.members or not is_formed(snapshot):
+        return ()
+    record, lowest = snapshot.record, groups.by_installed(snapshot)[0][0]
+    if record.downgraded_from is not None:  # the cluster returns to a version that it has run
+        return ()
+    # A node with an older peerupgrade joins without removing the note about its name.
+    absent = [node for node in snapshot.stopped if node.id not in snapshot.members]
+    is_in_place = (
+        record.awaited
+        or groups.names_where(snapshot, _is_upgraded_in_place)
+        or any(node.is_upgraded_in_place and node.installed > record.acting for node in absent)
+    )
+    if not is_in_place:  # mutant: R70 replaced
+        return ()
+    older = [node for node in absent if record.acting <= node.installed < lowest]
+    return tuple(node for node in older if now_ms < node.expected_until_ms)[-STOPPED_MAX:]
+
+
+def _is_upgraded_in_place(member: Member) -> bool:
+    return member.is_upgraded_in_place
