@@ -2,7 +2,7 @@
 
 For example:
 
-    settings = Settings(name="a", cluster="shop", installed="2.0", on_stop="stay")
+    settings = Settings(name="a", cluster="shop", installed="2.0")
     async with Node(settings) as node:
         if node.is_active("2.0"):
             ...

@@ -480,12 +480,10 @@ class Settings:
         """
         return {**self.labels, "build": self.build} if self.build else dict(self.labels)
 
-    def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
+    def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         """Let a pickled copy remember whether `on_stop` was given."""
-        rebuild, arguments, state, *_ = object.__reduce_ex__(self, protocol)
-        if not is_expected_back(self):
-            return rebuild, arguments, state
-        return _without_on_stop, (rebuild, arguments, state)
+        reduced = object.__reduce_ex__(self, protocol)
+        return (_without_on_stop, tuple(reduced[:3])) if is_expected_back(self) else reduced
 
     def _normalise(self) -> None:
         """Give each field the one form that its copies have too."""

@@ -34,7 +34,7 @@ Watch an upgrade:
 
 Or run a node, and ask from another terminal how its cluster is doing:
 
-    peerupgrade node --name n1 --installed 1.0 --on-stop stay
+    peerupgrade node --name n1 --installed 1.0
     peerupgrade status
     peerupgrade why
 """

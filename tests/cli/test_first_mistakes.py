@@ -55,7 +55,7 @@ def test_a_bare_node_ends_with_a_line_to_copy(run):
     line = done.stderr.splitlines()[-1]
     words = shlex.split(line)
     assert (done.returncode, words[:4]) == (ExitCode.USAGE, bare)
-    assert "--on-stop stay" in line
+    assert "--on-stop" not in line
     assert run(*words[3:], "--check")[0] == ExitCode.OK
 
 

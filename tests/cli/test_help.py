@@ -99,13 +99,12 @@ def test_a_deprecated_command_works_and_warns(run, monkeypatch):
     assert "Deprecated: use keyring add --new." in " ".join(run("keygen", "--help")[1].split())
 
 
-def test_no_example_runs_a_node_that_one_ctrl_c_could_lock_out(helps):
-    """The last old node lets the version rise if it leaves, and is then too old to return."""
+def test_the_examples_of_a_node_use_the_default_for_a_stop(helps):
     examples = re.findall(r"^ *peerupgrade node --.*", "\n".join(helps.values()), re.MULTILINE)
     assert examples
-    assert [line for line in examples if "--on-stop stay" not in line] == []
+    assert [line for line in examples if "--on-stop" in line] == []
 
 
 def test_the_options_of_a_first_node_come_first(helps):
     first = re.findall(r"^│ (--[\w-]+)", helps["node"].split("╭")[1], re.MULTILINE)
-    assert set(first) == {"--name", "--cluster", "--installed", "--store", "--on-stop", "--run"}
+    assert set(first) == {"--name", "--cluster", "--installed", "--store", "--run"}

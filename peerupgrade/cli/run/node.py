@@ -18,7 +18,7 @@ from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.terminal.show import print_message
 
-_FIRST_SETTINGS = ("name", "cluster", "installed", "store", "on_stop", "run")
+_FIRST_SETTINGS = ("name", "cluster", "installed", "store", "run")
 _FIRST_GROUP = Group("A first node", sort_key=-1)
 
 
@@ -61,9 +61,9 @@ def node(
 ) -> int:
     """Run a node beside a program written in any language.
 
-    A node needs a name and its installed version. With --on-stop stay, the cluster waits for
-    a node that you have stopped. Otherwise, stopping the last old node finishes the upgrade, and
-    that node is too old to return.
+    A node needs a name and its installed version. Once a node has been upgraded under its name,
+    the cluster waits up to five minutes for an old node that you have stopped. After that, the
+    upgrade finishes, and that node is too old to return.
 
     SIGTERM, SIGINT and the end of its terminal stop the node. SIGHUP makes it read
     the installed version and its settings again. After an upgrade of peerupgrade
@@ -77,10 +77,10 @@ def node(
     every user of the machine.
 
     Examples:
-        peerupgrade node --name n1 --cluster shop --installed 1.0 --on-stop stay
-        peerupgrade node --name n1 --installed-command "cat VERSION" --on-stop stay
-        peerupgrade node --name n1 --installed-package app --run app --on-stop stay
-        peerupgrade node --config node.toml --store-file store.txt --on-stop stay
+        peerupgrade node --name n1 --cluster shop --installed 1.0
+        peerupgrade node --name n1 --installed-command "cat VERSION"
+        peerupgrade node --name n1 --installed-package app --run app
+        peerupgrade node --config node.toml --store-file store.txt
     """
     from peerupgrade.agent.agent import run_agent
     from peerupgrade.agent.program.handover import CHECKED
@@ -104,4 +104,4 @@ def _first_command() -> str:
     """Return a command for a first node. After `python -m`, the script may not be on the PATH."""
     is_module = sys.argv[0].endswith("__main__.py")
     python = f"{shlex.quote(sys.orig_argv[0])} -m " if is_module else ""
-    return f"{python}peerupgrade node --name n1 --cluster trial --installed 1.0 --on-stop stay"
+    return f"{python}peerupgrade node --name n1 --cluster trial --installed 1.0"

@@ -274,8 +274,7 @@ def _raise_blockers(
     yield from raise_holds(record, now_ms)
     if record.downgraded_from is None:  # else the cluster returns to a version that it has run
         yield from bake_blockers(snapshot, now_ms)  # mutant: R50
-    awaited = awaited_nodes(snapshot, now_ms)  # mutant: R70
-    for node in awaited:
+    for node in awaited_nodes(snapshot, now_ms):
         yield members.expected_back(node, now_ms)
     if record.is_raising and now_ms < witnesses_heard_at_ms(snapshot):  # mutant: R63
         yield cluster.anonymous_store(record, witnesses_heard_at_ms(snapshot) - now_ms)

@@ -37,6 +37,7 @@ def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
     if not is_in_place:  # mutant: R70 replaced
         return ()
     older = [node for node in absent if record.acting <= node.installed < lowest]
+    # mutant: R70
     return tuple(node for node in older if now_ms < node.expected_until_ms)[-STOPPED_MAX:]
 
 

@@ -1,0 +1,50 @@
+"""Real agents without `on_stop`: a restart beside a canary does not finish the upgrade (R70)."""
+
+import signal
+
+import pytest
+
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.asyncio
+
+
+async def stop_beside_canary(agents, *arguments, **settings):
+    """Restart b with 2.0, and then stop a, which has 1.0 and the given settings."""
+    agents.run("a", "--installed", "1.0", *arguments, bootstrap_expect="2", **settings)
+    agents.run("b", "--installed", "1.0", bootstrap_expect="2")
+    await agents.formed("a", "b")
+    agents.signal("b", signal.SIGTERM)
+    agents.run("b", "--installed", "2.0")
+    await agents.formed("a", "b")
+    agents.signal("a", signal.SIGTERM)
+
+
+async def operate_at(agents, **versions):
+    async def reached():
+        members = await agents.members("b")
+        return {name: one["operating"] for name, one in members.items()} == versions
+
+    await eventually(reached)
+
+
+async def test_an_agent_that_restarts_beside_a_canary_serves_again(agents):
+    await stop_beside_canary(agents)
+
+    async def is_explained():
+        return "peerupgrade exclude a" in await agents.shown("b", "why")
+
+    await eventually(is_explained)
+    await operate_at(agents, b="1.0")
+    agents.run("a", "--installed", "1.0")
+    await operate_at(agents, a="1.0", b="1.0")
+
+
+@pytest.mark.parametrize("source", ["option", "file", "variable"])
+async def test_nothing_waits_for_an_agent_that_was_told_to_leave(agents, tmp_path, source):
+    file = tmp_path / "a.toml"
+    file.write_text('on_stop = "leave"\n')
+    arguments = {"option": ["--on-stop", "leave"], "file": ["--config", str(file)], "variable": []}
+    settings = {"on_stop": "leave"} if source == "variable" else {}
+    await stop_beside_canary(agents, *arguments[source], **settings)
+    await operate_at(agents, b="2.0")
