@@ -183,14 +183,10 @@ class Follower:
         """
         own = self._own
         state, installed = own.disk.newest, own.config.installed
-        earlier = earlier_release(state, own.view.record if own.view else None) or installed
-        return replace(
-            state,
-            incarnation=incarnation,
-            admitted_token=token,
-            store=own.config.store,
-            oldest_release=min(earlier, installed),
-        )
+        if token != state.admitted_token:  # a process that only attaches again has missed no raise
+            earlier = earlier_release(state, own.view.record if own.view else None) or installed
+            state = replace(state, oldest_release=min(earlier, installed))
+        return replace(state, incarnation=incarnation, admitted_token=token, store=own.config.store)
 
     def with_record(self, state: PersistedState, record: ClusterRecord) -> PersistedState:
         """Return the node's state to save, with `record` as its cluster record if that is allowed.
