@@ -43,8 +43,14 @@ _LOCKS = {
 _WRITE_NAMES: dict[type, str] = {kind: kind.__name__.lower() for kind in _WRITES} | {
     requests.MoveDocuments: "moverecords"
 }
-# The programs of the simulations with crash points have neither databases nor startups.
-_NEVER_ARMED = (DecisionKind.BAKE_WATCHED, DecisionKind.STARTED)
+# The programs of the simulations with crash points have neither databases nor startups, and their
+# nodes are never expected back.
+_NEVER_ARMED = (
+    DecisionKind.BAKE_WATCHED,
+    DecisionKind.STARTED,
+    DecisionKind.AWAITING,
+    DecisionKind.AWAITED,
+)
 DEEDS = (
     *_LOCAL.values(),
     *_WRITE_NAMES.values(),
