@@ -7,19 +7,14 @@ Its operator acts only where the guide says that one must.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
 from random import Random
 
-from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages.requests import ReturnSlot, SetHold, SlotOutcome, TakeSlot
-from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.probing import Probing
-from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
-from peerupgrade.core.rollout.commands import AbortRollout, OperatorCommand, StartRollout
+from peerupgrade.core.rollout.commands import AbortRollout, StartRollout
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
@@ -27,13 +22,9 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.clients import Clients
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.programs import FIXED, NEW, OLD, Flaw, Programs
+from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERVISION, Script
 
-_PROBING = Probing(interval_s=1.0, wait_s=20.0)
-_SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=20.0)
-_CHECK = Check(name="errors", at_most=0.1, samples=2, interval_s=1.0)
 _NOTICE_S = 1.5  # one probe or sample, and its report
-_PATIENCE_S = 240.0
-_OPERATOR = "operator"
 # Tests replay old seeds, which must draw from the same list.
 _FIRST_FLAWS = tuple(flaw for flaw in Flaw if flaw is not Flaw.RESTARTS_AGENT)
 
@@ -78,14 +69,14 @@ def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None =
     """Choose a scenario at random, apart from what is given."""
     is_free = flaw is None and mishap is None
     flaw, nodes = flaw or rng.choice(_FIRST_FLAWS), rng.choice((2, 3, 3, 4, 5))
-    supervision = rng.choice((None, _SUPERVISION, _SUPERVISION))
+    supervision = rng.choice((None, SUPERVISION, SUPERVISION))
     config = WorldConfig(
         nodes=nodes,
         bootstrap_expect=nodes,
-        probing=_PROBING,
+        probing=PROBING,
         supervision=supervision,
         takes_over=supervision is not None and rng.choice((False, True)),
-        checks=(_CHECK,) if flaw is Flaw.FAILS_CHECKS else (),
+        checks=(CHECK,) if flaw is Flaw.FAILS_CHECKS else (),
     )
     strategy = Strategy(
         budget=rng.choice((1, 1, 2)),
@@ -104,18 +95,17 @@ def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None =
     return Scenario(config, strategy, flaw, hosts, mishap, goes_on)
 
 
-class ScenarioRun:
+class ScenarioRun(Script):
     """Plays one scenario in a world of its own."""
 
     def __init__(
         self, scenario: Scenario, rng: Random, coverage: Coverage, *, tracing: bool = False
     ) -> None:
-        self._scenario, self._rng = scenario, rng
+        self._scenario = scenario
         self._clients = Clients(coverage, scenario.strategy.budget, _NOTICE_S)
-        self.world = world = Hosts(scenario.config, rng, self._clients.observe, tracing=tracing)
+        world = Hosts(scenario.config, rng, self._clients.observe, tracing=tracing)
+        super().__init__(world)
         world.programs = Programs(world, rng, scenario.flaw, scenario.hosts, rng.uniform(1.5, 12.0))
-        self._machines = [Machine(f"n{n}", OLD, False, f"n{n}") for n in range(world.config.nodes)]
-        world.machines.update({machine.name: machine for machine in self._machines})
 
     def play(self) -> None:
         """Roll out the release, and check how that ends.
@@ -125,10 +115,7 @@ class ScenarioRun:
         """
         world, scenario = self.world, self._scenario
         world.narrate(f"in another cluster, {scenario}")
-        for machine in self._machines:
-            world.start(machine)
-        self._expect(lambda: self._all_serve(OLD), "the cluster does not form")
-        self._wait(3.0)
+        self._form()
         self._start(NEW)
         self._suffer(scenario.mishap, self._rng.choice(self._machines))
         self._expect(self._has_stopped, "the rollout neither ends nor pauses")
@@ -155,12 +142,12 @@ class ScenarioRun:
             require(f"S49: the rollout needs an operator: {rollout.pause and rollout.pause.reason}")
         release = OLD
         if scenario.goes_on or is_too_late:
-            self._order(AbortRollout(_OPERATOR))
+            self._order(AbortRollout(OPERATOR))
             self._expect(lambda: self._record.rollout is None, "the abort does not end")
             release = NEW if scenario.flaw.is_harmless else FIXED
             self._start(release)
         else:
-            self._order(AbortRollout(_OPERATOR, rollback=True))
+            self._order(AbortRollout(OPERATOR, rollback=True))
         self._expect(
             lambda: self._record.rollout is None and self._all_serve(release),
             f"{self.world.versions[release]} does not serve after the operator's command",
@@ -189,7 +176,7 @@ class ScenarioRun:
             case Mishap.LOST_WRITES:
                 self._lose_writes()
             case Mishap.HOLD:
-                world.execute(SetHold(_OPERATOR, "until Monday"), _OPERATOR)
+                world.execute(SetHold(OPERATOR, "until Monday"), OPERATOR)
             case Mishap.SLOT:
                 self._keep_slot(victim)
 
@@ -229,46 +216,13 @@ class ScenarioRun:
 
     def _keep_slot(self, victim: Machine) -> None:
         world = self.world
-        world.execute(TakeSlot(victim.name, _OPERATOR, 1), _OPERATOR)
+        world.execute(TakeSlot(victim.name, OPERATOR, 1), OPERATOR)
         if self._scenario.strategy.budget > 1:
             self._expect(lambda: bool(world.programs.drained), "a slot stalls the rollout")
         self._wait(self._rng.uniform(0.0, 20.0))
-        world.execute(ReturnSlot(victim.name, _OPERATOR, SlotOutcome.UNUSED), _OPERATOR)
-
-    # --- commands and waits -----------------------------------------------------------------------
-
-    @property
-    def _record(self) -> ClusterRecord:
-        assert self.world.store.state.record is not None
-        return self.world.store.state.record
-
-    def _has_stopped(self) -> bool:
-        return self._record.rollout is None or self._record.rollout.pause is not None
-
-    def _all_serve(self, release: int) -> bool:
-        programs = self.world.programs
-        return all(map(programs.serves, self._machines)) and all(
-            process is not None and process.is_whole and process.release == release
-            for process in map(programs.process_on, self._machines)
-        )
+        world.execute(ReturnSlot(victim.name, OPERATOR, SlotOutcome.UNUSED), OPERATOR)
 
     def _start(self, release: int) -> None:
         self._order(
-            StartRollout(self.world.versions[release], _OPERATOR, "", self._scenario.strategy)
+            StartRollout(self.world.versions[release], OPERATOR, "", self._scenario.strategy)
         )
-
-    def _order(self, command: OperatorCommand) -> None:
-        self._expect(lambda: self.world.command(command), f"{type(command).__name__} is refused")
-
-    def _expect(self, reached: Callable[[], bool], problem: str) -> None:
-        require(None if self._run_until(reached) else f"S49: {problem}")
-
-    def _wait(self, duration_s: float) -> None:
-        self._run_until(lambda: False, duration_s)
-
-    def _run_until(self, reached: Callable[[], bool], limit_s: float = _PATIENCE_S) -> bool:
-        end_s = self.world.agenda.now_s + limit_s
-        while not reached():
-            if not self.world.agenda.run_next(end_s):
-                return False
-        return True

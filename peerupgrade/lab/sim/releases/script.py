@@ -1,0 +1,81 @@
+"""The settings, commands and waits with which an operator drives a quiet world."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from peerupgrade.core.membership.health import Supervision
+from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.probing import Probing
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.rollout.commands import OperatorCommand
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.releases.hosts import Hosts
+from peerupgrade.lab.sim.releases.programs import OLD
+
+PROBING = Probing(interval_s=1.0, wait_s=20.0)
+SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=20.0)
+CHECK = Check(name="errors", at_most=0.1, samples=2, interval_s=1.0)
+OPERATOR = "operator"
+_PATIENCE_S = 240.0
+
+
+class Script:
+    """The base of a story that is written as a sequence of commands and expectations."""
+
+    def __init__(self, world: Hosts) -> None:
+        self.world, self._rng = world, world.rng
+
+    @property
+    def _machines(self) -> list[Machine]:
+        return list(self.world.machines.values())
+
+    @property
+    def _record(self) -> ClusterRecord:
+        assert self.world.store.state.record is not None
+        return self.world.store.state.record
+
+    def _form(self) -> None:
+        for name in (f"n{index}" for index in range(self.world.config.nodes)):
+            self._add(name, OLD)
+        self._expect(lambda: self._all_serve(OLD), "the cluster does not form")
+        self._wait(3.0)
+
+    def _add(self, name: str, release: int) -> Machine:
+        self.world.machines[name] = machine = Machine(name, release, False, name)
+        self.world.start(machine)
+        return machine
+
+    def _has_stopped(self) -> bool:
+        return self._record.rollout is None or self._record.rollout.pause is not None
+
+    def _all_serve(self, release: int, skipped: Collection[str] = ()) -> bool:
+        programs = self.world.programs
+        machines = [machine for machine in self._machines if machine.name not in skipped]
+        return all(map(programs.serves, machines)) and all(
+            process is not None and process.is_whole and process.release == release
+            for process in map(programs.process_on, machines)
+        )
+
+    def _order(self, command: OperatorCommand) -> None:
+        self._expect(lambda: self.world.command(command), f"{type(command).__name__} is refused")
+
+    def _expect(
+        self,
+        reached: Callable[[], bool],
+        problem: str,
+        invariant: str = "S49",
+        limit_s: float = _PATIENCE_S,
+    ) -> None:
+        require(None if self._run_until(reached, limit_s) else f"{invariant}: {problem}")
+
+    def _wait(self, duration_s: float) -> None:
+        self._run_until(lambda: False, duration_s)
+
+    def _run_until(self, reached: Callable[[], bool], limit_s: float = _PATIENCE_S) -> bool:
+        end_s = self.world.agenda.now_s + limit_s
+        while not reached():
+            if not self.world.agenda.run_next(end_s):
+                return False
+        return True
