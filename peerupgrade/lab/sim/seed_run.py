@@ -12,6 +12,7 @@ from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.deploys import Deploys
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
+from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.remedies import current_blockers, help_out
 from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
 from peerupgrade.lab.sim.way_back import WayBack
@@ -90,6 +91,7 @@ def run_seed(
     rng = child(seed, "release")
     release = ScenarioRun(draw_scenario(rng), rng, checker.coverage, tracing=tracing)
     deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
+    series = Series(child(seed, "series"), checker.coverage, tracing=tracing)
     outcome = SeedResult(seed)
     try:
         director.play()
@@ -99,6 +101,8 @@ def run_seed(
             release.play()
         if not outcome.problem and seed % _DEPLOYS_EVERY == 0:
             deploys.play()
+        if not outcome.problem:
+            series.play()
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
@@ -108,8 +112,8 @@ def run_seed(
     outcome.raises = checker.raises
     outcome.fired, outcome.sprung = director.fired, world.sprung
     outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
-    outcome.trace = world.trace + release.world.trace + deploys.world.trace
-    outcome.story = world.story + release.world.story + deploys.world.story
+    outcome.trace = world.trace + release.world.trace + deploys.world.trace + series.world.trace
+    outcome.story = world.story + release.world.story + deploys.world.story + series.world.story
     states = [store.state for store in (world.store, *world.partitions)]
     state = repr((*states, world.agenda.now_s, world.rng.random()))
     everything = "\n".join([*world.trace, state])

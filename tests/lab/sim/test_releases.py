@@ -8,8 +8,11 @@ from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.releases.programs import Flaw
 from peerupgrade.lab.sim.releases.scenario import Mishap, ScenarioRun, draw_scenario
 
+# Only a series has the soak time and the expectations for the other two.
+FLAWS = [flaw for flaw in Flaw if flaw not in (Flaw.BREAKS_SHARED, Flaw.FAILS_REQUESTS)]
 
-@pytest.mark.parametrize("flaw", Flaw, ids=lambda flaw: flaw.name)
+
+@pytest.mark.parametrize("flaw", FLAWS, ids=lambda flaw: flaw.name)
 @pytest.mark.parametrize(
     "draws", [range(1), pytest.param(range(1, 12), marks=pytest.mark.trial)], ids=["once", "often"]
 )

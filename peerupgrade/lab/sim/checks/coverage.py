@@ -154,6 +154,30 @@ INVARIANTS: Mapping[str, str] = {
     "S52 good releases pass": (
         "A working release does not pass its bake time, although its containers end only in order."
     ),
+    "S53 a rollback leads to the last good release": (
+        "A rollback leaves a member with another release than the last good one, or a step installs"
+        " a release that was given up and that no operator has named since."
+    ),
+    "S54 a rollback ends by itself": (
+        "A rollback stalls, as when the release has broken what all nodes share, or restarts more"
+        " nodes at a time than the budget allows."
+    ),
+    "S55 failing requests stop a rollout": (
+        "A release whose requests mostly fail spreads beyond the budget, or a hotfix is blamed for"
+        " an outage that began before its rollout."
+    ),
+    "S56 the hold of an abort ends": (
+        "The hold of an abort outlasts the rollback or the next release that succeeds, or an"
+        " operator's own hold ends with it."
+    ),
+    "S57 rejected releases get no work": (
+        "A node gets work with a release that has failed its verify step there, or stays down after"
+        " a restart that follows a failed takeover."
+    ),
+    "S58 a restart is not an upgrade": (
+        "A node that was stopped with default settings and returns within five minutes is locked"
+        " out, or a raise waits for a node that is not expected back."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

@@ -64,13 +64,13 @@ class Clients:
         broken = self._broken(world, ago_s)
         if broken:
             self.coverage.note("S48")
-        if programs.flaw is Flaw.BREAKS_OLD:
+        if programs.flaws[NEW] is Flaw.BREAKS_OLD:
             if machine.name in broken and turn.version == world.versions[NEW]:
                 require(f"S49: {machine.name} gets the release that has broken it")
             if goes_back:
                 return  # stopping this program is the repair
         gets_fix = machine.version == NEW and turn.version > world.versions[NEW]
-        if gets_fix and programs.flaw.is_hidden:
+        if gets_fix and programs.flaws[NEW].is_hidden:
             return  # checks have ended with the abort, so all nodes with that release look alike
         down = sorted(programs.drained.union(broken))
         if ago_s < self.notice_s and programs.serves(machine) and len(down) >= self.budget:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import partial
 
+from msgspec.structs import replace
+
+from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.checks import Sample
@@ -17,6 +20,8 @@ from peerupgrade.lab.sim.machines.observed import StepBegins
 from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
 from peerupgrade.lab.sim.world import World
 
+CONTAINER = "container"  # the name of the only ephemeral node
+_LEASE_S = 6.0
 _STEP_S = (0.05, 0.6)
 _REBOOT_S = 2.0
 
@@ -33,6 +38,11 @@ class Hosts(World):
         """Return the first version, so that a fixed release can skip the bad one."""
         return self.versions[min(version, OLD)]
 
+    def configured(self, config: NodeConfig) -> NodeConfig:
+        """Make the node in a container ephemeral."""
+        is_container = config.id == CONTAINER
+        return replace(config, ephemeral=True, lease_s=_LEASE_S) if is_container else config
+
     def why_unhealthy(self, machine: Machine) -> str:
         """Return the error of a health probe; "" if it succeeds."""
         return "" if self.programs.answers_probes(machine) else "no answer"
@@ -45,6 +55,9 @@ class Hosts(World):
                     self._begin_step(machine, order)
                 end = partial(self._end_step, machine, order)
                 self.act_later(machine, self.rng.uniform(*_STEP_S), end)
+            case effects.RunProbes():
+                self.programs.count_requests(machine)
+                World.perform(self, machine, effect)
             case effects.MeasureChecks():
                 # A program that has yet to start after a reboot has given no wrong answer.
                 runs = self.programs.process_on(machine) is not None

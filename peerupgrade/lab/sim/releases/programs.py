@@ -8,14 +8,16 @@ from enum import StrEnum
 from functools import partial
 from math import inf
 
-from peerupgrade.core.messages.inputs import ProgramChanged, ProgramState
+from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, ProgramState
+from peerupgrade.core.model.member import NOTHING_SEEN, ProcessReport
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.program_runner import ProgramRunner
 
-OLD, NEW, FIXED = range(3)  # the releases, of which only `NEW` has a flaw
+OLD, NEW, FIXED = range(3)  # the releases of a scenario, of which only `NEW` has a flaw
 _AT_ONCE_S = 0.05
 _SLOW_START_S = 13.0  # longer than a rollout waits for an unhealthy program to recover
 _RESTART_S = 0.5
+_MOSTLY_FAILED = ProcessReport(failed=19, answered=20)
 
 
 class Flaw(StrEnum):
@@ -33,6 +35,8 @@ class Flaw(StrEnum):
     FAILS_CHECKS = "answers with errors that only a check notices"
     BREAKS_OLD = "breaks the old nodes"
     RESTARTS_AGENT = "restarts its agent at the end of its installation"
+    BREAKS_SHARED = "soon breaks a resource that all nodes share"
+    FAILS_REQUESTS = "passes its probes and fails most requests"
 
     @property
     def is_harmless(self) -> bool:
@@ -43,7 +47,12 @@ class Flaw(StrEnum):
     @property
     def is_hidden(self) -> bool:
         """True if the program keeps running and passes its health probes."""
-        return self in (Flaw.FAILS_VERIFY, Flaw.FAILS_CHECKS)
+        return self in (Flaw.FAILS_VERIFY, Flaw.FAILS_CHECKS, Flaw.FAILS_REQUESTS)
+
+    @property
+    def harms_others(self) -> bool:
+        """True if programs with another release fail as long as this one runs anywhere."""
+        return self in (Flaw.BREAKS_OLD, Flaw.BREAKS_SHARED)
 
 
 @dataclass(slots=True, eq=False)
@@ -62,6 +71,7 @@ class Process:
     life: int
     crashed_s: float = inf
     has_exited: bool = False
+    report: ProcessReport = NOTHING_SEEN
 
 
 @dataclass(slots=True)
@@ -69,22 +79,27 @@ class Programs(ProgramRunner):
     """Runs the programs of all machines, and knows which of them work.
 
     Attributes:
-        hosts: The machines on which the flaw shows.
+        flaws: The flaw of each release that has one.
+        hosts: The machines on which the flaws show.
         later_s: How long the release works if it fails only later.
         half_installed: The machines with an incomplete release on their disk.
         drained: The machines that the load balancer sends no requests.
+        has_outage: Whether most requests fail for a reason outside of the programs.
     """
 
-    flaw: Flaw = Flaw.NONE
+    flaws: dict[int, Flaw] = field(default_factory=dict)
     hosts: Collection[str] = ()
     later_s: float = 0.0
     half_installed: set[str] = field(default_factory=set)
     drained: set[str] = field(default_factory=set)
+    has_outage: bool = False
+    _first_started_s: dict[int, float] = field(default_factory=dict)
     _processes: dict[str, Process] = field(default_factory=dict)
 
     def flaw_on(self, machine: Machine) -> Flaw:
         """Return the flaw of the release on a machine's disk."""
-        return self.flaw if machine.version == NEW and machine.name in self.hosts else Flaw.NONE
+        flaw = self.flaws.get(machine.version, Flaw.NONE)
+        return flaw if machine.name in self.hosts else Flaw.NONE
 
     def process_on(self, machine: Machine) -> Process | None:
         """Return the machine's program; None if it was stopped, or has died with the machine."""
@@ -105,6 +120,7 @@ class Programs(ProgramRunner):
         now_s = self.world.agenda.now_s
         process = Process(machine.version, flaw, is_whole, now_s, machine.life, crashed_s)
         self._processes[machine.name] = process
+        self._first_started_s.setdefault(process.release, now_s)
         self._tell(machine, ProgramState.STARTED)
         if flaw in (Flaw.EXITS_AT_ONCE, Flaw.EXITS_LATER):
             lives_s = _AT_ONCE_S if flaw is Flaw.EXITS_AT_ONCE else self.later_s
@@ -125,6 +141,16 @@ class Programs(ProgramRunner):
     def _tell(self, machine: Machine, state: ProgramState) -> None:
         if self.world.config.supervision is not None:
             self.world.feed_later(machine, 0.0, ProgramChanged(state, "exited with status 1"))
+
+    def count_requests(self, machine: Machine) -> None:
+        """Tell the node when most requests begin or cease to fail, as a middleware does."""
+        process = self.process_on(machine)
+        if process is not None and machine.name not in self.drained:
+            fails = self.has_outage or process.flaw is Flaw.FAILS_REQUESTS
+            process.report = _MOSTLY_FAILED if fails else NOTHING_SEEN
+        report = process.report if process is not None else NOTHING_SEEN
+        if machine.node is not None and machine.node.membership.process != report:
+            self.world.feed_later(machine, 0.0, ProcessSeen(report))
 
     def answers_probes(self, machine: Machine) -> bool:
         """True if the program passes a health probe, which does not notice every flaw."""
@@ -148,12 +174,17 @@ class Programs(ProgramRunner):
         return self.world.agenda.now_s - since_s
 
     def _breaks_at_s(self, process: Process) -> float:
-        if process.release == OLD:
-            others = filter(None, map(self.process_on, self.world.machines.values()))
-            harmful = (other.started_s for other in others if other.flaw is Flaw.BREAKS_OLD)
-            return min(harmful, default=inf)
+        at_s = self._breaks_itself_at_s(process)
+        for other in filter(None, map(self.process_on, self.world.machines.values())):
+            if other.flaw is Flaw.BREAKS_OLD and other.release > process.release:
+                at_s = min(at_s, other.started_s)
+            elif other.flaw is Flaw.BREAKS_SHARED:
+                at_s = min(at_s, self._first_started_s[other.release] + self.later_s)
+        return at_s
+
+    def _breaks_itself_at_s(self, process: Process) -> float:
         match process.flaw:
-            case Flaw.EXITS_AT_ONCE | Flaw.NEVER_HEALTHY | Flaw.FAILS_VERIFY:
+            case Flaw.EXITS_AT_ONCE | Flaw.NEVER_HEALTHY | Flaw.FAILS_VERIFY | Flaw.FAILS_REQUESTS:
                 return process.started_s
             case Flaw.HANGS_LATER | Flaw.FAILS_CHECKS:
                 return process.started_s + self.later_s

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import takewhile
 from random import Random
 
 from peerupgrade.core.messages.requests import ReturnSlot, SetHold, SlotOutcome, TakeSlot
@@ -26,7 +27,7 @@ from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERV
 
 _NOTICE_S = 1.5  # one probe or sample, and its report
 # Tests replay old seeds, which must draw from the same list.
-_FIRST_FLAWS = tuple(flaw for flaw in Flaw if flaw is not Flaw.RESTARTS_AGENT)
+_FIRST_FLAWS = tuple(takewhile(lambda flaw: flaw is not Flaw.RESTARTS_AGENT, Flaw))
 
 
 class Mishap(StrEnum):
@@ -105,7 +106,8 @@ class ScenarioRun(Script):
         self._clients = Clients(coverage, scenario.strategy.budget, _NOTICE_S)
         world = Hosts(scenario.config, rng, self._clients.observe, tracing=tracing)
         super().__init__(world)
-        world.programs = Programs(world, rng, scenario.flaw, scenario.hosts, rng.uniform(1.5, 12.0))
+        flaws = {NEW: scenario.flaw}
+        world.programs = Programs(world, rng, flaws, scenario.hosts, rng.uniform(1.5, 12.0))
 
     def play(self) -> None:
         """Roll out the release, and check how that ends.

@@ -1,0 +1,95 @@
+"""Keeps the operator's own account of a series of releases, and checks each step against it.
+
+The account holds what the operator has ordered and was told at the end of each rollout. It never
+asks the core which release is good, because that answer is what is being checked.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from peerupgrade.core.model.record import has_formed
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.observed import Observed, StepBegins
+from peerupgrade.lab.sim.releases.hosts import Hosts
+from peerupgrade.lab.sim.releases.programs import OLD, Flaw
+
+
+@dataclass(slots=True)
+class Ledger:
+    """The account. Releases are indexes into the world's list of versions.
+
+    Attributes:
+        named: The release that the operator's latest command has named.
+        done: The latest release that has reached all nodes, and was not given up.
+        given_up: The releases that were aborted or rolled back, and were not named since.
+        may_spread: Whether failing requests need not stop the present rollout.
+    """
+
+    named: int = OLD
+    done: int = OLD
+    given_up: set[int] = field(default_factory=set)
+    budget: int = 1
+    may_spread: bool = False
+    _installed: dict[str, int] = field(default_factory=dict)  # by the present rollout
+    _going_back: set[Machine] = field(default_factory=set)
+    _rejected: set[tuple[str, int]] = field(default_factory=set)
+
+    def name(self, release: int, budget: int) -> None:
+        """Note a command that begins to install a release."""
+        self.named, self.budget = release, budget
+        self.given_up.discard(release)
+        self._installed.clear()
+        self._going_back.clear()
+
+    def last_good(self, world: Hosts) -> int:
+        """Return the release that the cluster acts at, or a newer one that is done."""
+        record = world.store.state.record
+        assert has_formed(record)
+        return max(self.done, world.versions.index(record.acting))
+
+    def observe(self, world: Kernel, what: Observed) -> None:
+        """Check the invariants when a step begins."""
+        if not isinstance(what, StepBegins):
+            return
+        assert isinstance(world, Hosts)
+        machine, progress = what.machine, what.order.progress
+        release, has = world.versions.index(progress.version), (machine.name, machine.version)
+        if progress.step is TurnStep.INSTALL:
+            self._check_install(world, machine, release)
+        if (
+            progress.step is TurnStep.VERIFY
+            and world.programs.flaw_on(machine) is Flaw.FAILS_VERIFY
+        ):
+            self._rejected.add(has)
+        if progress.step is TurnStep.UNDRAIN and has in self._rejected:
+            require(f"S57: {machine.name} gets work with a release that has failed its verify step")
+        self._going_back.discard(machine)
+        is_down = progress.step in (TurnStep.DRAIN, TurnStep.INSTALL, TurnStep.RESTART)
+        if is_down and release == self.last_good(world):
+            self._check_budget(world, machine, release)
+
+    def _check_install(self, world: Hosts, machine: Machine, release: int) -> None:
+        installs = f"{machine.name} installs {world.versions[release]}"
+        if release in self.given_up:
+            require(f"S53: {installs}, which was given up")
+        if release not in (self.named, self.last_good(world)):
+            require(f"S53: {installs}, which is not the last good release")
+        self._installed[machine.name] = release
+        have = [name for name in world.machines if self._installed.get(name) == release]
+        fails = world.programs.flaws.get(release) is Flaw.FAILS_REQUESTS
+        if fails and not self.may_spread and len(have) > self.budget:
+            require(f"S55: {installs}, whose requests fail, so that {have} have it")
+
+    def _check_budget(self, world: Hosts, machine: Machine, release: int) -> None:
+        down = {machine.name}
+        for other in self._going_back.intersection(world.machines.values()):
+            process = world.programs.process_on(other)
+            if process is None or process.release != release:
+                down.add(other.name)
+        self._going_back.add(machine)
+        if len(down) > self.budget:
+            require(f"S54: {sorted(down)} go back at the same time, beyond the budget")
