@@ -9,8 +9,10 @@ import os
 
 import pytest
 
+from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.seed_plan import child
 
@@ -35,6 +37,47 @@ def check(seed):
         problem = problem_of(traced)
         print(*traced.world.story, sep="\n")
         pytest.fail(problem, pytrace=False)
+
+
+@pytest.mark.parametrize(
+    ("seed", "what"),
+    [
+        (3, "a rollback installed a release that was aborted before"),
+        (299, "a rollback installed a release that had not reached every node"),
+        (0, "a rollback left a node with another release"),
+        (8, "a rollback stalled on a broken resource that all nodes share"),
+        (717, "the same, after the rollback of a single node"),
+        (5, "a release whose requests failed went beyond the budget"),
+        (214, "failing requests held back the bake time, and the rollout never stopped"),
+        (67, "the hold of an abort outlasted it"),
+        (11, "a node got work after its verify step had failed"),
+        (102, "a restart after a failed takeover left the service down"),
+        (6, "a stopped node was locked out by an upgrade by hand"),
+        (62, "a node that was restarted beside a newer one was locked out"),
+    ],
+)
+def test_series_that_failed_with_the_rules_of_0_2_0(seed, what):
+    print(what)
+    check(seed)
+
+
+def is_noticed(problem):
+    return any(problem in problem_of(series(seed)) for seed in range(100))
+
+
+def test_a_rollback_beyond_the_budget_is_noticed(monkeypatch):
+    monkeypatch.setattr(Strategy, "budget_for", lambda strategy, _: strategy.budget + 1)
+    assert is_noticed("go back at the same time")
+
+
+def test_a_hotfix_that_is_blamed_for_an_outage_is_noticed(monkeypatch):
+    probe = Hosts.why_unhealthy
+
+    def blame_outage(world, machine):
+        return "requests fail" if world.programs.has_outage else probe(world, machine)
+
+    monkeypatch.setattr(Hosts, "why_unhealthy", blame_outage)
+    assert is_noticed("S55: the hotfix is held back")
 
 
 @pytest.mark.trial

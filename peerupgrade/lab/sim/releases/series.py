@@ -13,7 +13,13 @@ from random import Random
 
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
-from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout, SkipNode, StartRollout
+from peerupgrade.core.rollout.commands import (
+    AbortRollout,
+    ResumeRollout,
+    RetryNode,
+    SkipNode,
+    StartRollout,
+)
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
@@ -110,6 +116,8 @@ class Series(Fleet):
         is_tidy, self._skipped = self._all_serve(good), set()
         if not self._all_have(good):
             self._coverage.note("S53")
+        if flaw.harms_others:
+            self._coverage.note("S54")
         programs.has_outage = flaw is Flaw.NONE and is_tidy and self._chance(0.25)
         if programs.has_outage or flaw is Flaw.FAILS_REQUESTS:
             self._coverage.note("S55")
@@ -175,7 +183,9 @@ class Series(Fleet):
                 break
             name = rollout.pause.by if rollout.pause else ""
             name = name if name in world.machines else self._rng.choice(self._machines).name
-            if self._chance(0.6) and world.command(SkipNode(name, OPERATOR)):
+            if name in world.programs.half_installed:  # a skip would put half a release to work
+                world.command(RetryNode(name, OPERATOR))
+            elif self._chance(0.6) and world.command(SkipNode(name, OPERATOR)):
                 self._note_rejection(release)
                 self._skipped.add(name)
             self._ledger.may_spread, is_calm = True, False
@@ -253,8 +263,6 @@ class Series(Fleet):
     def _await_end(self) -> None:
         rollout = self._record.rollout
         goes_back = rollout is not None and (rollout.rollback or rollout.downgrade)
-        if goes_back and any(self.world.programs.flaw_on(m).harms_others for m in self._machines):
-            self._coverage.note("S54")
         if not self._run_until(lambda: self._record.rollout is None):
             pause = self._record.rollout and self._record.rollout.pause
             what = "S54: the rollback" if goes_back else "S49: the abort"
