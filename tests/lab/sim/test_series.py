@@ -61,13 +61,14 @@ def test_series_that_failed_with_the_rules_of_0_2_0(seed, what):
     check(seed)
 
 
-def is_noticed(problem):
-    return any(problem in problem_of(series(seed)) for seed in range(100))
+def is_noticed(problem, first):
+    """The first seed shows the problem at present; the others allow for changes of the rules."""
+    return any(problem in problem_of(series(seed)) for seed in range(first, first + 100))
 
 
 def test_a_rollback_beyond_the_budget_is_noticed(monkeypatch):
     monkeypatch.setattr(Strategy, "budget_for", lambda strategy, _: strategy.budget + 1)
-    assert is_noticed("go back at the same time")
+    assert is_noticed("go back at the same time", 1)
 
 
 def test_a_hotfix_that_is_blamed_for_an_outage_is_noticed(monkeypatch):
@@ -77,7 +78,7 @@ def test_a_hotfix_that_is_blamed_for_an_outage_is_noticed(monkeypatch):
         return "requests fail" if world.programs.has_outage else probe(world, machine)
 
     monkeypatch.setattr(Hosts, "why_unhealthy", blame_outage)
-    assert is_noticed("S55: the hotfix is held back")
+    assert is_noticed("S55: the hotfix is held back", 10)
 
 
 @pytest.mark.trial
