@@ -14,9 +14,9 @@ from peerupgrade.core.messages.requests import Admit
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase
-from peerupgrade.core.model.member import Health, HealthState, MembershipState, Slot
+from peerupgrade.core.model.member import Health, HealthState, MembershipState, ProcessReport, Slot
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
-from peerupgrade.core.model.rollout import EndedRollout
+from peerupgrade.core.model.rollout import EndedRollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.planning.capacity import Zone
 from peerupgrade.core.planning.deployment import can_deploy
@@ -556,6 +556,28 @@ def test_low_capacity_is_a_warning():
         "only 1 of 4 nodes would serve while a, b, c are down",
     )
     assert warned(members[0]) == ("no node would serve while a is down",)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"health": Health(HealthState.UNHEALTHY, "it exited")},
+        {"health": Health(HealthState.UNKNOWN)},
+        {
+            "turn_progress": TurnProgress(
+                "1.1", V("2.0"), V("1.0"), TurnStep.VERIFY, TurnState.FAILED
+            )
+        },
+        {"process": ProcessReport(failed=9, answered=10)},
+    ],
+    ids=["unhealthy", "starting", "drained", "failing"],
+)
+def test_a_member_that_does_not_work_is_no_capacity(fault):
+    members = member("a", health=HEALTHY), replace(member("b", health=HEALTHY), **fault)
+    plan = planned(snapshot(record(), *members), strategy=WATCHED)
+    assert plan.zones == (Zone("", 2, 1, 1),)
+    assert "no node would serve while a is down" in plan.warnings
+    assert ("9 of 10 requests have failed on b" in plan.warnings) == ("process" in fault)
 
 
 def work_of_plan(size, strategy):

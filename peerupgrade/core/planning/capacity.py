@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import join_names, sort_naturally
-from peerupgrade.core.model.service import is_unconfirmed
+from peerupgrade.core.model.service import Service, service_of
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.planning.forecast import After, Batch
 from peerupgrade.core.planning.request import PlanRequest
@@ -24,7 +24,7 @@ class PlannedNode(Struct, frozen=True):
         is_master: Whether it is master now.
         hands_over: Whether it passes the role of master to another node before it is taken down.
         slot_by: Who holds its slot; "" if nobody does.
-        serves: Whether it is reachable, and operates at the acting version.
+        serves: Whether it is reachable and in service, and most of its requests succeed.
     """
 
     member: Member
@@ -56,7 +56,8 @@ def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]
         away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)
         is_lost = member.id in unreachable or member.has_lease_ended(snapshot.now_ms)
         reachable = away or not is_lost
-        serves = record is not None and reachable and not is_unconfirmed(record, member)
+        is_in_service = record is not None and service_of(record, member) is Service.SERVING
+        serves = is_in_service and reachable and not member.process.failed
         is_master, owner = member.id == master, slot.by if slot else ""
         nodes.append(PlannedNode(member, reachable, is_master, is_master and others, owner, serves))
     return sorted(nodes, key=lambda node: turn_order(node.member, master, request.strategy))

@@ -27,6 +27,7 @@ from peerupgrade.core.planning.migrations import PlannedConversion, PlannedHooks
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
 from peerupgrade.core.raising.blockers import hold_ended
+from peerupgrade.core.raising.undisturbed import failing_requests
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import nothing_to_do
 from peerupgrade.core.refusals import ephemeral_error
@@ -159,6 +160,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         current_blockers=tuple(request.current_blockers),
         blockers=blockers.plan_blockers(snapshot, request, own, rollout),
         warnings=(
+            *filter(None, [failing_requests(snapshot)]),
             *capacity.capacity_warnings(nodes, groups, budget),
             *monitoring_warnings(snapshot, upgraded, strategy, version),
             *platform_warnings(left_alone if order else (), version),
