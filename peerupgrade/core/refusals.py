@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peerupgrade.core.messages.replies import Refused
-from peerupgrade.core.model.member import Member, health_text, is_healthy
+from peerupgrade.core.model.member import Member, MembershipState, health_text, is_healthy
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
@@ -136,6 +136,16 @@ def _message(refused: Refused, node_id: str) -> tuple[str, str]:
     where = f" at {other.address}" if other and other.address else ""
     number = other.incarnation if other else 0
     by = f" by {refused.tombstone.by}: {refused.tombstone.reason}" if refused.tombstone else ""
+    if (
+        rule in (Rule.MAY_BE_ALIVE, Rule.LEASE_RUNS)
+        and other
+        and other.membership is MembershipState.AWAY
+    ):
+        return (
+            f"node {node_id!r} is away, but a program that its agent did not run may still be"
+            " serving",
+            "make sure that its program is drained and stopped, then add --confirm-stopped",
+        )
     messages: dict[str, tuple[str, str]] = {
         Rule.NAME_TAKEN: (
             f"the name {node_id!r} belongs to another node (incarnation {number}{where})",

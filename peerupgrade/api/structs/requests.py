@@ -159,7 +159,8 @@ class ExcludeMember(Request, frozen=True, kw_only=True):
     """A request to remove a dead member, so that the cluster no longer waits for it.
 
     Attributes:
-        confirm_stopped: Whether the operator has checked that the member's process is stopped.
+        confirm_stopped: Whether the operator has checked that the member's process is stopped. A
+            program that its agent did not run may still be serving after the agent has stopped.
     """
 
     name: Line

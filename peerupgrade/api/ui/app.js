@@ -205,8 +205,8 @@ const ACTIONS = {
   rollback: ["Roll back all nodes", "v1/upgrade/abort", "Every node returns to the last good release, and the rollout ends.",
     { name: "rollback", type: "hidden", value: true }, REASON],
   skip: ["Skip the node", "v1/upgrade/skip", "The rollout goes on without it. It holds back the acting version until it is upgraded.", REASON],
-  exclude: ["Exclude the member", "v1/exclude", "The cluster no longer waits for it. It returns only as a new member.",
-    { name: "confirm_stopped", label: "I have checked that its process is stopped", type: "checkbox" }, REASON],
+  exclude: ["Exclude the member", "v1/exclude", "The cluster no longer waits for it. It returns only as a new member. This neither stops nor drains its program, which may still be serving after its agent has stopped.",
+    { name: "confirm_stopped", label: "I have checked that its node and its program have stopped", type: "checkbox" }, REASON],
   pauseData: ["Pause the conversion", "v1/data/pause", "Records are left in their present format for now.", REASON],
   resumeData: ["Resume the conversion", "v1/data/resume", "The remaining records are converted.", REASON],
 };

@@ -26,13 +26,18 @@ async def exclude(
     *,
     reason: Annotated[str, Parameter(help="Reason, shown to every operator.")],
     by: By = None,
-    confirm_stopped: Annotated[bool, flag("Confirm that its process no longer runs.")] = False,
+    confirm_stopped: Annotated[
+        bool, flag("Confirm that its node and program have stopped.")
+    ] = False,
     target: Target = DEFAULT,
 ) -> None:
     """Remove members that will not return, so that the upgrade can finish.
 
     Each member's process must have stopped, or it could keep behaving as the old version. A member
     with a lease stops by itself. For any other member, confirm that it has stopped.
+
+    A node that was stopped cleanly may still be serving: an agent stops only a program that it runs
+    itself, and not one with its own systemd unit. This command neither stops nor drains a program.
 
     Examples:
         peerupgrade exclude n3 --confirm-stopped --reason "its disk is broken"
@@ -45,6 +50,11 @@ async def exclude(
         )
         if not target.as_json:
             print_message(f"{name} is excluded; if it is started again, it joins as a new member")
+    if not target.as_json:
+        print_message(
+            "An exclusion neither stops nor drains a program. One that its agent did not run may"
+            " still be serving, so stop it and take it out of the load balancer."
+        )
     target.printed_json(client)
 
 

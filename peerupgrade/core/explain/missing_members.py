@@ -90,7 +90,8 @@ def with_signs_of_life(
 ) -> list[Blocker]:
     """Add to each blocker about a missing member when the store and gossip last heard from it.
 
-    The blockers of a member that is known to run lose the advice to exclude it.
+    The blockers of a member that is known to run lose the advice to exclude it. Those of a stopped
+    member get a caution, because an agent stops only a program that it runs itself.
     """
     shown = []
     for blocker in blockers:
@@ -109,5 +110,7 @@ def with_signs_of_life(
         if not blocker.code.has(Trait.MEMBER):
             del evidence[1:]
         text = "; ".join(filter(None, evidence))
-        shown.append(replace(blocker, evidence=text, may_be_gone=blocker.may_be_gone and not runs))
+        may_be_gone = blocker.may_be_gone and not runs
+        is_away = member is not None and member.membership is MembershipState.AWAY
+        shown.append(replace(blocker, evidence=text, may_be_gone=may_be_gone, is_away=is_away))
     return shown

@@ -110,6 +110,7 @@ class Blocker(Struct, frozen=True, gc=False):
         is_overdue: Whether an expected wait has lasted so long that it needs an operator.
         advises_waiting: Whether the action already tells the operator to wait first.
         offers: The commands in `action`. Whoever replaces that text must replace these, too.
+        is_away: Whether the member's node was stopped, or has gone out of service in order.
     """
 
     code: Code
@@ -122,14 +123,18 @@ class Blocker(Struct, frozen=True, gc=False):
     is_overdue: bool = False
     advises_waiting: bool = False
     offers: Offer = Offer.NONE
+    is_away: bool = False
 
     @property
     def remedy(self) -> str:
         """What an operator can do, including an exclusion if the member may be gone for good."""
-        if not self.may_be_gone:
-            return self.action
-        then = "; or" if ";" in self.action else ", or"
-        return f"{self.action}{then} exclude it if it is gone for good"
+        remedy = self.action
+        if self.may_be_gone:
+            then = "; or" if ";" in self.action else ", or"
+            remedy += f"{then} exclude it if it is gone for good"
+        if self.is_away and (self.may_be_gone or Offer.EXCLUDE in self.offers):
+            remedy += "; check first, because its program may still be serving"
+        return remedy
 
     @property
     def actions(self) -> tuple[str, ...]:
