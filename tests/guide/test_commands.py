@@ -75,6 +75,8 @@ ELSEWHERE = (
     "pip install .",  # scripts/pythons
     "useradd",  # tests/guide/templates/test_systemd.py
     "systemctl kill",  # tests/acceptance/test_supervised.py
+    "slot return n3",  # tests/guide/test_hosts.py
+    "systemctl disable",
     "--prepare-only",  # tests/examples/test_nginx_recipe.py
 )
 
