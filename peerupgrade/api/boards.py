@@ -133,7 +133,9 @@ class _Latest:
             upgrade=_timeless(upgrade),
             why=_timeless(why),
             headline=replace(
-                make_headline(why.blockers, upgrade.rollout, members, report.now_ms),
+                make_headline(
+                    why.blockers, upgrade.rollout, members, report.now_ms, upgrade.failed_starts
+                ),
                 shown_text=shown_headline(why.blockers, upgrade, members).text,
                 stopped=stopped_by(upgrade) is not None,
             ),

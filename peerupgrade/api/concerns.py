@@ -83,14 +83,15 @@ def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
 def make_headline(
     blockers: Iterable[Blocker] | None,
     rollout: Rollout | None,
-    members: Iterable[Member] = (),
+    members: Iterable[Member] | None = None,
     now_ms: int | None = None,
+    failed_starts: Sequence[str] = (),
 ) -> Headline:
     """Summarize the cluster in one line that says whether an operator must act.
 
     `blockers` is None if they are not known. `rollout` is the rollout in progress, if any. If there
-    is neither a blocker nor a rollout to report, the line names those `members` that are not
-    serving.
+    is neither a blocker nor a rollout to report, the line names the `failed_starts` and those
+    `members` that are not serving. `members` is None if they are not known.
     """
     if blockers is None:
         return Headline(state="unknown", text="The state of the cluster is not known")
@@ -104,13 +105,13 @@ def make_headline(
         phrases.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
     if phrases:
         return Headline(state="busy", text=f"In progress: {'; '.join(phrases)}")
-    return _headline_of_members(members, now_ms)
+    return _headline_of_members(members, now_ms, failed_starts)
 
 
 def shown_headline(
     blockers: Sequence[Blocker] | None,
     upgrade: Upgrade,
-    members: Iterable[Member] = (),
+    members: Iterable[Member] | None = None,
     *,
     brief: bool = False,
 ) -> Headline:
@@ -120,7 +121,7 @@ def shown_headline(
     """
     renamed = blockers and [replace(blocker, code=shown_code(blocker.code)) for blocker in blockers]
     rollout = upgrade.rollout
-    headline = make_headline(renamed, rollout, members, upgrade.now_ms)
+    headline = make_headline(renamed, rollout, members, upgrade.now_ms, upgrade.failed_starts)
     is_busy = headline.state == "busy"
     if is_busy and rollout is not None and rollout.phase is RolloutPhase.ABORTED:
         return replace(headline, text="Stopping: the rollout was aborted")
@@ -158,22 +159,26 @@ def _brief(concerns: Sequence[Concern], rollout: Rollout | None) -> str:
     return f"In progress: waiting for {join_names(names)}" if names else "In progress"
 
 
-def _headline_of_members(members: Iterable[Member], now_ms: int | None) -> Headline:
+def _headline_of_members(
+    members: Iterable[Member] | None, now_ms: int | None, failed_starts: Sequence[str]
+) -> Headline:
     """Build the one-line summary of a cluster in which nothing blocks an upgrade.
 
-    The summary names members that are not serving, if there are any.
+    The summary names nodes that have failed to start, and members that are not serving.
     """
-    down = [
-        member for member in members if member.registered is not False and member.state not in _UP
-    ]
-    if not down:
+    registered = [member for member in members or () if member.registered is not False]
+    down = [member for member in registered if member.state not in _UP]
+    if not (down or failed_starts):
+        if members is not None and not registered:  # that is normal for a service scaled to zero
+            return Headline(state="unknown", text="The cluster has no members")
         return Headline(state="well", text="All is well")
     lasting = [member for member in down if not _may_pass(member, now_ms)]
     by_state: dict[str, list[str]] = {}
     for member in lasting or down:
         by_state.setdefault(member.state, []).append(member.name)
-    text = "; ".join(_state_text(state, names) for state, names in by_state.items())
-    if lasting:
+    states = (_state_text(state, names) for state, names in by_state.items())
+    text = "; ".join((*failed_starts[:VARIANTS_MAX], *states))
+    if lasting or failed_starts:
         return Headline(state="urgent", text=f"Action needed: {text}")
     return Headline(state="busy", text=f"In progress: {text}")
 

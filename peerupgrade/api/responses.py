@@ -21,6 +21,7 @@ from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.strategy import options_of
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.failed_starts import failed_applications, failed_starts
 from peerupgrade.core.explain.missing_members import last_heard_ms
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
@@ -208,10 +209,13 @@ def why_response(
     webhook.
     """
     blockers = _blockers(report.blockers)
-    # It blocks no upgrade, so scripts that wait for the end of all blockers must not find it.
-    release = refused_release(report.snapshot, report.now_ms) if report.snapshot else None
-    if release is not None:
-        warnings = (*warnings, Finding("warning", *release))
+    # These block no upgrade, so scripts that wait for the end of all blockers must not find them.
+    if (snapshot := report.snapshot) is not None:
+        found = (
+            refused_release(snapshot, report.now_ms),
+            *failed_applications(snapshot, report.now_ms),
+        )
+        warnings = (*warnings, *(Finding("warning", *one) for one in found if one is not None))
     return status.Why(
         **freshness(report),
         blockers=blockers,
@@ -523,6 +527,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         migration_in_doubt=snapshot is not None and is_migration_in_doubt(snapshot, report.now_ms),
         warnings=(*_mixed_releases(snapshot), *_warnings(snapshot, view)),
         blockers=_blockers(report.blockers),
+        failed_starts=tuple(failed_starts(snapshot, report.now_ms) if snapshot is not None else ()),
     )
 
 

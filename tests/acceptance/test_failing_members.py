@@ -1,7 +1,10 @@
 """What operators are told about members that have stopped, or do not work."""
 
 import asyncio
+import json
 import signal
+import sys
+from urllib.request import urlopen
 
 import pytest
 
@@ -41,3 +44,70 @@ async def test_exclude_says_that_the_program_of_a_stopped_agent_may_still_serve(
     words = ("exclude", "b", "--reason", "gone", "--confirm-stopped", "--node", "a")
     assert await asyncio.to_thread(main, words) == ExitCode.OK
     assert "neither stops nor drains" in " ".join(capsys.readouterr().err.split())
+
+
+FAILING_STARTUP = """
+import asyncio, peerupgrade
+
+async def main():
+    node = peerupgrade.Node(peerupgrade.Settings(name="b", {}))
+    node.expect_startup()
+    async with node:
+        await node.wait_operating()
+        raise RuntimeError("the database refuses the password")
+
+asyncio.run(main())
+"""
+
+
+async def fail_startup(agents, settings):
+    """Run an application named b whose startup raises an error."""
+    program = FAILING_STARTUP.format(f"store={agents.settings['STORE']!r}, {settings}")
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-c", program, stderr=asyncio.subprocess.PIPE
+    )
+    _, errors = await process.communicate()
+    assert process.returncode == 1, errors
+
+
+def first_board(address):
+    """Return the headline that the live page gets first."""
+    with urlopen(f"{address}/v1/board", timeout=60) as stream:
+        line = next(line for line in stream if b'"headline"' in line)
+    return json.loads(line.removeprefix(b"data:"))["headline"]["shown_text"]
+
+
+async def says(agents, command, words):
+    """Wait until a command prints these words, and return all that it prints."""
+
+    async def printed():
+        text = " ".join((await agents.shown("a", command)).split())
+        return text if words in text else None
+
+    return await eventually(printed)
+
+
+@pytest.mark.parametrize(
+    ("settings", "seen"),
+    [
+        ("installed='1.0', on_stop='stay'", "b did not finish its startup with release 1.0"),
+        ("installed='2.0', ephemeral=True", "has failed with release 2.0, and has left"),
+        ("installed='0.5'", "b cannot start, because release 0.5 was refused"),
+    ],
+    ids=["away", "container", "refused"],
+)
+async def test_not_all_is_well_after_a_failed_startup(agents, settings, seen):
+    await agents.form("a")
+    await fail_startup(agents, settings)
+    assert "state Action needed: " in await says(agents, "why", seen)
+    await says(agents, "status", seen)
+    assert seen in await asyncio.to_thread(first_board, (await agents.members("a"))["a"]["address"])
+    await agents.nothing_blocks("a")  # scripts wait for that
+
+
+async def test_all_is_well_again_once_the_node_has_started(agents):
+    await agents.form("a")
+    await fail_startup(agents, "installed='0.5'")
+    await says(agents, "why", "Action needed")
+    agents.start("b")
+    await says(agents, "why", "All is well")

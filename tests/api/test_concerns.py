@@ -37,6 +37,11 @@ def test_not_all_is_well_with_an_unhealthy_program_that_blocks_nothing():
     assert make_headline((), None, members).text == "Action needed: b is unhealthy"
 
 
+def test_not_all_is_well_in_a_cluster_that_every_member_has_left():
+    left = [Member(name="a", registered=False)]
+    assert make_headline((), None, left).text == "The cluster has no members"
+
+
 def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
     names = [f"n{number}" for number in range(100)]
     down = [

@@ -152,6 +152,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
             for 10 seconds yet. Records that cannot be converted count as such a failure.
         accepted: Only in the response to a command, the rollout to follow. The other fields may
             show an earlier or a later one.
+        failed_starts: One clause for each node that has failed to start. These block no upgrade.
     """
 
     acting: str | None = None
@@ -164,6 +165,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     accepted: AcceptedRollout | None = None
     warnings: tuple[str, ...] = ()
     blockers: tuple[Blocker, ...] = ()
+    failed_starts: tuple[str, ...] = ()
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):

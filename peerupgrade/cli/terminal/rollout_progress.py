@@ -31,7 +31,7 @@ async def headline_text(
     If there are no blockers, the members are fetched, so that the line can still name a stopped
     node. `brief` is for screens that list the blockers, too.
     """
-    members = (await client.members()).members if blockers == () else ()
+    members = (await client.members()).members if blockers == () else None
     return plain(shown_headline(blockers, upgrade, members, brief=brief).text)
 
 

@@ -39,6 +39,7 @@ from peerupgrade.core.model.probing import Probing
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
+STILL_STARTING = "its application has not finished its startup"  # `why` looks for this note
 _DRAINED = "it was drained for a planned stop, and its undrain step has not succeeded yet"
 _NOTE_CHARS_MAX = 400
 _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
@@ -240,7 +241,7 @@ class Prober:
             times = f" ({self.exits} times)" if self.exits > 1 else ""
             return HealthState.UNHEALTHY, f"it {self._last_exit}{times}"
         if self.membership.config.has_own_program:
-            return HealthState.UNKNOWN, "its application has not finished its startup"
+            return HealthState.UNKNOWN, STILL_STARTING
         return HealthState.UNKNOWN, "" if self._runs_since_s is None else "it has just been started"
 
     # --- checks -----------------------------------------------------------------------------------

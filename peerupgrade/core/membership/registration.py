@@ -274,7 +274,9 @@ class Registration:
             return Leave(
                 config.id, incarnation, generation, config.linger_ms, self.has_failed, returns
             )
-        away = replace(self.reported, membership=MembershipState.AWAY)
+        # A startup can fail before the first report, and `why` needs the health to say so.
+        health = self.reported.health or facts.health
+        away = replace(self.reported, membership=MembershipState.AWAY, health=health)
         return make_report(facts.config, incarnation, generation, away, number)
 
     def _has_attached(self, view: View) -> bool:
