@@ -50,7 +50,7 @@ def check(seed):
         (5, "a release whose requests failed went beyond the budget"),
         (214, "failing requests held back the bake time, and the rollout never stopped"),
         (67, "the hold of an abort outlasted it"),
-        (11, "a node got work after its verify step had failed"),
+        (11, "a failed verify step was forgotten"),
         (102, "a restart after a failed takeover left the service down"),
         (6, "a stopped node was locked out by an upgrade by hand"),
         (62, "a node that was restarted beside a newer one was locked out"),

@@ -170,9 +170,9 @@ INVARIANTS: Mapping[str, str] = {
         "The hold of an abort outlasts the rollback or the next release that succeeds, or an"
         " operator's own hold ends with it."
     ),
-    "S57 rejected releases get no work": (
-        "A node gets work with a release that has failed its verify step there, or stays down after"
-        " a restart that follows a failed takeover."
+    "S57 rejected releases are not forgotten": (
+        "A node keeps a release that has failed its verify step, and `why` does not say so; or it"
+        " stays down after a restart that follows a failed takeover."
     ),
     "S58 a restart is not an upgrade": (
         "A node that was stopped with default settings and returns within five minutes is locked"

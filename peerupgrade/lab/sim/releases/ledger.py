@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.lab.sim.checks.judging import require
@@ -65,12 +67,21 @@ class Ledger:
             and world.programs.flaw_on(machine) is Flaw.FAILS_VERIFY
         ):
             self._rejected.add(has)
-        if progress.step is TurnStep.UNDRAIN and has in self._rejected:
-            require(f"S57: {machine.name} gets work with a release that has failed its verify step")
         self._going_back.discard(machine)
         is_down = progress.step in (TurnStep.DRAIN, TurnStep.INSTALL, TurnStep.RESTART)
         if is_down and release == self.last_good(world):
             self._check_budget(world, machine, release)
+
+    def check_rejected(self, world: Hosts) -> None:
+        """Check that `why` names each node that has a release which failed its verify step."""
+        store = world.store
+        seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
+        named = {
+            one.subject for one in find_blockers(seen, seen.now_ms) if "verify" in one.evidence
+        }
+        for name, machine in world.machines.items():
+            if (name, machine.version) in self._rejected and name not in named:
+                require(f"S57: {name} has failed its verify step, and nothing says so")
 
     def _check_install(self, world: Hosts, machine: Machine, release: int) -> None:
         installs = f"{machine.name} installs {world.versions[release]}"

@@ -220,6 +220,7 @@ class Series(Fleet):
         self._await_end()
         end = self._record.rollout_end
         assert end is not None
+        ledger.check_rejected(world)
         if not (end.aborted or end.rollback or end.skipped) and self._all_have(release):
             ledger.done = release
         has_passed = ledger.last_good(world) == release  # even if an abort has come too late
