@@ -93,8 +93,11 @@ async def says(agents, command, words):
         ("installed='1.0', on_stop='stay'", "b did not finish its startup with release 1.0"),
         ("installed='2.0', ephemeral=True", "has failed with release 2.0, and has left"),
         ("installed='0.5'", "b cannot start, because release 0.5 was refused"),
+        ("installed='1.0'", "b has failed with release 1.0, and has left"),
+        ("installed='2.0'", "b has failed with release 2.0, and has left"),
+        ("installed='1.0', ephemeral=True", "has failed with release 1.0, and has left"),
     ],
-    ids=["away", "container", "refused"],
+    ids=["away", "container", "refused", "left", "left in an upgrade", "one of several containers"],
 )
 async def test_not_all_is_well_after_a_failed_startup(agents, settings, seen):
     await agents.form("a")
@@ -105,9 +108,10 @@ async def test_not_all_is_well_after_a_failed_startup(agents, settings, seen):
     await agents.nothing_blocks("a")  # scripts wait for that
 
 
-async def test_all_is_well_again_once_the_node_has_started(agents):
+@pytest.mark.parametrize("installed", ["0.5", "2.0"], ids=["refused", "failed"])
+async def test_all_is_well_again_once_the_node_has_started(agents, installed):
     await agents.form("a")
-    await fail_startup(agents, "installed='0.5'")
+    await fail_startup(agents, f"installed={installed!r}")
     await says(agents, "why", "Action needed")
     agents.start("b")
     await says(agents, "why", "All is well")

@@ -130,6 +130,16 @@ async def test_crashes_are_noted_until_the_process_turns_out_to_be_alive(stage):
     assert stage.state.crashes == ()
 
 
+async def test_the_last_member_that_has_left_after_a_failure_is_noted(stage):
+    await formed(stage)
+    await stage.call(admit("job", "job", **CONTAINER))
+    await stage.call(leave(stage, "job", has_failed=True))
+    assert stage.state.failed_member is None
+    await stage.call(admit("b", "b"))
+    await stage.call(leave(stage, "b", has_failed=True))
+    assert stage.state.failed_member.id == "b"
+
+
 async def test_the_failure_of_an_observer_is_no_crash(stage):
     await formed(stage)
     await stage.call(admit("b", "b", observes=True, **CONTAINER))

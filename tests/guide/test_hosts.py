@@ -74,10 +74,7 @@ def test_a_host_is_added_and_another_is_retired_without_a_failed_request(reader,
     assert (reader.directory / "balancer" / "n3").exists()
     reader.run("until grep -q n3 answers; do sleep 0.1; done; : >drained")
 
-    retire = recipe("systemctl disable")
-    if not options:  # the guide says that the node may have left already
-        retire = retire.replace("retired", "retired 2>refusal || grep 'no member' refusal")
-    reader.run("host=n2\n" + retire)
+    reader.run("host=n2\n" + recipe("systemctl disable"))
     assert (reader.directory / "drained").read_text() == "n2"  # it still answered then
     assert reader.run("ls balancer").split() == ["n1", "n3"]
     reader.run("if curl -fs http://127.0.0.1:8002/; then false; fi")

@@ -20,7 +20,14 @@ from peerupgrade.core.messages.replies import (
 from peerupgrade.core.messages.requests import Admit, Exclude, FindSeeds, Init, Leave, Report
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.levels import level_with
-from peerupgrade.core.model.member import Member, MembershipState, StoppedNode, Tombstone
+from peerupgrade.core.model.member import (
+    Crash,
+    Member,
+    MembershipState,
+    StoppedNode,
+    Tombstone,
+    is_healthy,
+)
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import are_compatible
@@ -319,6 +326,10 @@ def leave(tx: Transaction, request: Leave) -> Reply:
         return NotMember(tx.view)
     if request.has_failed:
         tx.note_crash(known)
+        if not (known.ephemeral and is_healthy(known.health)):  # a job may end with an error
+            tx.state.failed_member = Crash(
+                known.id, known.installed, known.joined_at_ms, tx.now_ms, tx.now_ms
+            )
     note = StoppedNode(known.id, known.installed, tx.now_ms, known.is_upgraded_in_place)
     stopped = note if request.is_expected_back else None
     if request.linger_ms:

@@ -213,6 +213,7 @@ class StoreState:
     writers: dict[str, KnownWriter] | None = None
     refused_commit: RefusedCommit | None = None
     crashes: tuple[Crash, ...] = ()
+    failed_member: Crash | None = None
     bake_due_ms: int = 0
     refused_release: RefusedRelease | None = None
     stopped: tuple[StoppedNode, ...] = ()
@@ -527,6 +528,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         steps=dict(state.steps),
         refused_commit=state.refused_commit,
         crashes=state.crashes,
+        failed_member=state.failed_member,
         bake_due_ms=state.bake_due_ms,
         refused_release=state.refused_release,
         stopped=state.stopped,

@@ -573,6 +573,7 @@ def _snapshot(
         refused_commit=_noted(fields, "_refused_commit", RefusedCommit),
         refused_release=_noted(fields, "_refused_release", RefusedRelease),
         crashes=_noted(fields, "_crashes", tuple[Crash, ...]) or (),
+        failed_member=_noted(fields, "_failed_member", Crash),
         stopped=_noted(fields, "_stopped", tuple[StoppedNode, ...]) or (),
         bake_due_ms=_number(fields, "_bake_due_ms"),
     )

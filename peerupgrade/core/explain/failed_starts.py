@@ -21,12 +21,10 @@ def failed_applications(snapshot: Snapshot, now_ms: int) -> Iterator[tuple[str, 
     for member in groups.members_where(snapshot, _has_stopped_in_startup):
         evidence = f"did not finish its startup with release {member.installed}"
         yield member.id, f"the application of {member.id} {evidence}", remedy
-    # A member that has only vanished was excluded. Platforms kill containers all the time.
-    left = [crash for crash in snapshot.crashes if crash.id not in snapshot.excluded]
-    for crash in left[-1:]:
-        if now_ms < crash.at_ms + REFUSAL_MS and not _has_successor(snapshot, crash):
-            evidence = f"has failed with release {crash.installed}, and has left the cluster"
-            yield crash.id, f"the application of {crash.id} {evidence}", remedy
+    left = snapshot.failed_member
+    if left is not None and now_ms < left.at_ms + REFUSAL_MS and not _has_successor(snapshot, left):
+        evidence = f"has failed with release {left.installed}, and has left the cluster"
+        yield left.id, f"the application of {left.id} {evidence}", remedy
 
 
 def failed_starts(snapshot: Snapshot, now_ms: int) -> Iterator[str]:
@@ -46,6 +44,6 @@ def _has_stopped_in_startup(member: Member) -> bool:
 
 
 def _has_successor(snapshot: Snapshot, crash: Crash) -> bool:
-    """True if the node is back, or another member runs its release or a newer one."""
-    members = snapshot.members
-    return crash.id in members or any(one.installed >= crash.installed for one in members.values())
+    """True if the node, or one whose release is not older, has joined since the failure."""
+    joined = (one for one in snapshot.members.values() if one.joined_at_ms >= crash.at_ms)
+    return any(one.id == crash.id or one.installed >= crash.installed for one in joined)

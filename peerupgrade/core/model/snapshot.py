@@ -84,6 +84,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     refused_release: RefusedRelease | None = None
     crashes: tuple[Crash, ...] = ()  # the first and the latest ones of one release
     bake_due_ms: int = 0  # when the first master took office after the end of a bake time
+    failed_member: Crash | None = None  # the last one to leave because its application failed
     stopped: tuple[StoppedNode, ...] = ()  # oldest first; some may have expired
 
     @cached_property

@@ -146,8 +146,8 @@ def expected_back(node: StoppedNode, now_ms: int) -> Blocker:
         node.at_ms,
         f"{node.id} was stopped with {node.installed} installed, and is expected back; the raise"
         f" waits for it for another {left_s} s",
-        f"wait, or start {node.id} again; or, if it will not return with {node.installed}:"
-        f" peerupgrade exclude {node.id} --reason retired",
+        f"wait, or start {node.id} again; or, if its program has stopped, too, and will not"
+        f" return with {node.installed}: peerupgrade exclude {node.id} --reason retired",
     )
 
 

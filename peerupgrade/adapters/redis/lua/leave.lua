@@ -10,6 +10,15 @@ if not known or known.incarnation ~= request.incarnation then
 end
 if request.has_failed == '1' then
   note_crash(known)
+  if known.ephemeral ~= '1' or not is_healthy(known) then -- a job may end with an error
+    pcall(put, {_failed_member = cjson.encode({ -- only for `why`; a full store must let it leave
+      id = known.id,
+      installed = {key = known.installed_key, text = known.installed},
+      joined_at_ms = known.joined_at_ms,
+      seen_at_ms = text(now_ms),
+      at_ms = text(now_ms),
+    })})
+  end
 end
 local stopped = request.is_expected_back == '1' and {
   id = known.id,
