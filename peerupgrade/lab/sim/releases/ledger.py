@@ -26,7 +26,7 @@ class Ledger:
 
     Attributes:
         named: The release that the operator's latest command has named.
-        done: The latest release that has reached all nodes, and was not given up.
+        done: The latest release whose rollout has succeeded, and that was not given up.
         given_up: The releases that were aborted or rolled back, and were not named since.
         may_spread: Whether failing requests need not stop the present rollout.
     """

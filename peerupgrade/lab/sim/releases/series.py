@@ -235,8 +235,10 @@ class Series(Fleet):
                 self._check_risen(release)
             if not flaw.is_harmless or self._chance(0.15):
                 self._downgrade(release, good)
-        elif flaw.harms_others or self._chance(0.25):
+        elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
             self._roll_back_late(release)
+        elif not (end.aborted or end.all_left_out):
+            ledger.done = release  # without the skipped nodes
 
     def _downgrade(self, release: int, good: int) -> None:
         ledger, version = self._ledger, self.world.versions[good]
