@@ -233,6 +233,8 @@ class Series(Fleet):
         elif has_passed:
             if flaw.is_harmless:
                 self._check_risen(release)
+            if flaw is Flaw.BREAKS_OLD:
+                return  # it works everywhere, so a downgrade rightly pauses at its first victim
             if not flaw.is_harmless or self._chance(0.15):
                 self._downgrade(release, good)
         elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
