@@ -6,7 +6,7 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.good_release import given_up
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.member import Health, HealthState
+from peerupgrade.core.model.member import Health, HealthState, StoppedNode
 from peerupgrade.core.model.record import Bake, UpgradeInProgress
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.raising.abort_hold import abort_hold
@@ -116,6 +116,30 @@ def test_a_rollback_names_the_containers_that_it_cannot_replace():
     members = member("a"), member("b", "2.0", ephemeral=True)
     decision = rollout_decision(view(*members, rollout=rollout(rollback=True)), NOW_MS, ())
     assert decision.record.rollout_end.skipped == ("b",)
+
+
+@pytest.mark.parametrize(
+    ("how", "has", "stopped_with", "waits"),
+    [
+        ({"rollback": True}, "1.0", "2.0", True),
+        ({"rollback": True}, "1.0", "1.0", False),
+        ({"downgrade": True, "version": V("1.0")}, "1.0", "2.0", True),
+        ({}, "2.0", "1.0", True),
+        ({}, "2.0", "2.0", False),
+        ({"skipped": ("b",)}, "2.0", "1.0", False),
+        ({"aborted": True}, "2.0", "1.0", False),
+    ],
+)
+def test_a_rollout_stays_open_for_a_node_that_is_rebooting(how, has, stopped_with, waits):
+    note = StoppedNode("b", V(stopped_with), NOW_MS)
+    replaced = replace(view(member("a", has), rollout=rollout(**how)), stopped=(note,))
+    assert rollout_decision(replaced, NOW_MS, ()).record.rollout is None
+    shown = replace(replaced, members={"a": member("a", has, is_upgraded_in_place=True)})
+    assert (rollout_decision(shown, NOW_MS, ()) is None) == waits
+    assert codes(shown).count(("expected_back", "b")) == waits
+    if waits:
+        assert next_deadline_ms(shown, NOW_MS, 0) == note.expected_until_ms
+        assert rollout_decision(shown, note.expected_until_ms, ()).record.rollout is None
 
 
 def test_a_rollback_that_a_restored_raise_has_overtaken_does_not_say_rolled_back():

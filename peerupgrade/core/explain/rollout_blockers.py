@@ -29,6 +29,7 @@ from peerupgrade.core.reasons import cluster_reasons as cluster
 from peerupgrade.core.reasons import rollout_reasons as reasons
 from peerupgrade.core.reasons.cluster_reasons import requests_fail
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.reasons.member_reasons import expected_back
 from peerupgrade.core.rollout.budget import (
     down_and_budget,
     has_too_many_failures,
@@ -37,6 +38,7 @@ from peerupgrade.core.rollout.budget import (
     unconfirmed_members,
 )
 from peerupgrade.core.rollout.bystanders import failed_bystanders
+from peerupgrade.core.rollout.ending import nodes_to_return
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
     is_last,
@@ -89,6 +91,8 @@ def rollout_blockers(
             is_explained = drain_waits(progress) or not liveness.is_alive(turn.node)
             yield step if is_explained else _with_silence(step, turn.node, now_ms)
     yield from _preparing(snapshot, rollout, now_ms)
+    if not left:
+        yield from (expected_back(node, now_ms) for node in nodes_to_return(snapshot, now_ms))
     yield from _paused(snapshot, rollout, liveness)
     if rollout.phase is not RolloutPhase.ABORTED:
         if pending:

@@ -22,11 +22,19 @@ from peerupgrade.core.model.snapshot import Snapshot, is_formed
 
 def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
     """Return the stopped nodes that a raise must wait for, because it would lock them out."""
+    expected = expected_nodes(snapshot, now_ms)
+    # After a refused downgrade, the cluster returns to a version that it has run.
+    if not expected or snapshot.record is None or snapshot.record.downgraded_from is not None:
+        return ()
+    lowest = groups.by_installed(snapshot)[0][0]
+    return tuple(node for node in expected if node.installed < lowest)[-STOPPED_MAX:]
+
+
+def expected_nodes(snapshot: Snapshot, now_ms: int) -> list[StoppedNode]:
+    """Return the stopped nodes that are expected back, and could still serve."""
     if not snapshot.stopped or not snapshot.members or not is_formed(snapshot):
-        return ()
-    record, lowest = snapshot.record, groups.by_installed(snapshot)[0][0]
-    if record.downgraded_from is not None:  # the cluster returns to a version that it has run
-        return ()
+        return []
+    record = snapshot.record
     # A node with an older peerupgrade joins without removing the note about its name.
     absent = [node for node in snapshot.stopped if node.id not in snapshot.members]
     is_in_place = (
@@ -35,10 +43,9 @@ def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
         or any(node.is_upgraded_in_place and node.installed > record.acting for node in absent)
     )
     if not is_in_place:  # mutant: R70 replaced
-        return ()
-    older = [node for node in absent if record.acting <= node.installed < lowest]
-    # mutant: R70
-    return tuple(node for node in older if now_ms < node.expected_until_ms)[-STOPPED_MAX:]
+        return []
+    recent = (node for node in absent if now_ms < node.expected_until_ms)
+    return [node for node in recent if node.installed >= record.acting]
 
 
 def _is_upgraded_in_place(member: Member) -> bool:

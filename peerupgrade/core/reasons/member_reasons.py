@@ -138,13 +138,13 @@ def away(member: Member, acting: Version | None = None) -> Blocker:
 
 @reason("Wait, start it again, or exclude it.", Trait.IN_PROGRESS)
 def expected_back(node: StoppedNode, now_ms: int) -> Blocker:
-    """A node was stopped with an older release less than five minutes ago, and may return (R70)."""
+    """A node was stopped with another release less than five minutes ago, and may return (R70)."""
     left_s = -(-(node.expected_until_ms - now_ms) // 1000)
     return Blocker(
         expected_back.code,
         node.id,
         node.at_ms,
-        f"{node.id} was stopped with {node.installed} installed, and is expected back; the raise"
+        f"{node.id} was stopped with {node.installed} installed, and is expected back; the cluster"
         f" waits for it for another {left_s} s",
         f"wait, or start {node.id} again; or, if its program has stopped, too, and will not"
         f" return with {node.installed}: peerupgrade exclude {node.id} --reason retired",

@@ -7,13 +7,15 @@ import dataclasses
 from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import good_release, is_too_late
+from peerupgrade.core.model.good_release import good_release, is_too_late, way_back
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.abort_hold import abort_hold, held_release
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.raising.blockers import (
@@ -22,6 +24,7 @@ from peerupgrade.core.raising.blockers import (
     is_switch_refused,
     may_have_raise_ahead,
 )
+from peerupgrade.core.raising.expected_back import expected_nodes
 from peerupgrade.core.rollout.decisions import changed, for_history
 from peerupgrade.core.rollout.members import (
     changed_members,
@@ -45,6 +48,8 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
     this only while no node upgrade is in progress.
     """
     record = snapshot.record
+    if nodes_to_return(snapshot, now_ms):  # mutant: R70 rollout
+        return None
     match rollout.phase:
         case RolloutPhase.PREPARING:
             return _after_preparing(snapshot, record, rollout, now_ms)
@@ -60,6 +65,28 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
             return _end(snapshot, _with_remains(snapshot, rollout), now_ms)
         case RolloutPhase.ABORTED:
             return _end(snapshot, rollout, now_ms)
+
+
+def nodes_to_return(snapshot: RolloutSnapshot, now_ms: int) -> list[StoppedNode]:
+    """Return the stopped nodes that are expected back, and that will need a turn then (R70).
+
+    The rollout stays open for them, or a reboot at the wrong moment would leave a machine with the
+    release that all others have got rid of.
+    """
+    record = snapshot.record
+    rollout = record.rollout
+
+    def needs_turn(installed: Version) -> bool:
+        if rollout.phase is RolloutPhase.ROLLING_BACK:
+            return not installed.is_same_build(way_back(record, rollout, installed))
+        if rollout.phase is not RolloutPhase.RUNNING:
+            return False
+        if rollout.kind is RolloutKind.DOWNGRADE:
+            return installed > rollout.version
+        return rollout.kind is RolloutKind.UPGRADE and not installed.satisfies(rollout.version)
+
+    expected = expected_nodes(snapshot, now_ms)
+    return [n for n in expected if n.id not in rollout.skipped_set and needs_turn(n.installed)]
 
 
 def _after_preparing(

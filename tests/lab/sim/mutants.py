@@ -10,6 +10,7 @@ MUTANTS = [
     Mutant("R31 missed", "a raise settles without a node whose upgrade was lost", "False"),
     Mutant("R64 back", "a rollback leaves the broken node for last", "[]"),
     Mutant("R64 slow", "a rollback restarts a node while the last is starting", "0"),
+    Mutant("R70 rollout", "a rollout misses the node that is rebooting at its end", "False"),
     Mutant("R40 good", "a rollback brings back whatever a node had before", "had"),
     Mutant("R43 pause", "a restart after a failed takeover leaves the service down", "False"),
     Mutant("R46 ends", "the hold of an abort outlasts the next release", "record.hold"),

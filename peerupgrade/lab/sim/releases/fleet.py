@@ -57,7 +57,7 @@ class Fleet(Script):
                 exclude = Exclude(member.id, OPERATOR, "retired", True, member.incarnation)
                 self.world.execute(exclude, OPERATOR)
 
-    def _restart(self, machine: Machine) -> None:
+    def _restart(self, machine: Machine, down_s: float = 5.0) -> None:
         """Stop a node in order and start it again. If its program ran, it must run again."""
         programs, others = self.world.programs, set(self._machines) - {machine}
         # A newer host under a new name looks like a replacement, for which nothing waits.
@@ -66,7 +66,7 @@ class Fleet(Script):
         if stop is _DEFAULT_STOP and any(other.version > machine.version for other in others):
             self._coverage.note("S58")
         self._stop(machine, stop)
-        self._wait(self._rng.uniform(0.5, 5.0))
+        self._wait(self._rng.uniform(0.5, down_s))
         self.world.start(machine)
         self._wait(3.0)
         if (acting := self._record.acting) and acting > self.world.versions[machine.version]:

@@ -139,8 +139,9 @@ class Series(Fleet):
         self._conclude(release, good)
 
     def _disturb(self, release: int) -> bool:
-        """Perhaps let a host join, retire or crash during the rollout; return whether one did."""
-        world, event = self.world, self._rng.choice(("join", "join", "retire", "crash", *[""] * 4))
+        """Perhaps let a host join, retire, crash or reboot in the rollout; true if one did."""
+        events = ("join", "join", "retire", "crash", "reboot", "", "", "")
+        world, event = self.world, self._rng.choice(events)
         if not event:
             return False
         first, victim = self._rng.choices(self._machines, k=2)
@@ -152,6 +153,10 @@ class Series(Fleet):
             self._join(self._rng.choice((release, release, self._ledger.last_good(world))))
         elif event == "retire":
             self._retire(victim)
+        elif event == "reboot":
+            self._run_until(lambda: first.version == release and world.programs.works(first), 5.0)
+            if first.version == release and world.programs.works(first):  # so that it is in place
+                self._restart(victim, down_s=40.0)
         else:
             world.kill(victim)
             self._wait(2.0)
