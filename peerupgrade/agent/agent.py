@@ -411,6 +411,7 @@ class Agent:
             node.supervise(self._program.supervision)
             if own.run_listen:
                 node.let_releases_take_over()
+                self._program.must_stop_first = node.stops_program_first
         turn_steps = with_tasks(own, self._turn_steps, state_directory(settings))
         if own.install_command:
             install, is_done = turn_steps["install"]

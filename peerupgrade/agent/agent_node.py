@@ -223,7 +223,6 @@ class AgentNode(Node):
         progress = self._internals.membership.disk.newest.turn_progress
         return progress is not None and progress.step is TurnStep.RETURN and not progress.is_over
 
-    @property
     def stops_program_first(self) -> bool:
         """True if the node's turn replaces a broken program, which nothing should start beside."""
         progress = self._internals.membership.disk.newest.turn_progress

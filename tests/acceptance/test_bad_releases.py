@@ -202,3 +202,19 @@ async def test_the_old_release_serves_after_a_restart_during_a_failed_takeover(a
 
     await eventually(is_retried)
     assert await service.outcome() == (ExitCode.OK, "done")
+
+
+async def test_a_rollback_waits_for_the_canary_that_was_stopped(agents):
+    service = await three_at_1_0(agents, takes_over=False)
+    await agents.ask("a", "upgrade", "start", "2.0", "--canary", "1", "--wait")
+    (name,) = service.read("2.0.order").split()
+    other = min(set(NAMES) - {name})
+    agents.signal(name, signal.SIGTERM)
+    await until(lambda: agents.running[name].poll() is not None)
+    code, _, said = await agents.ask(other, "upgrade", "abort", "--rollback")
+    assert code == ExitCode.OK, said
+    _, answer, _ = await agents.ask(other, "why")
+    assert ("expected_back", name) in [(one["code"], one["subject"]) for one in answer["blockers"]]
+    service.start(name)
+    assert (await service.outcome(other))[1] == "rolled back"
+    assert await service.serves("1.0")

@@ -167,14 +167,14 @@ def test_a_downgrade_gives_up_the_release_that_it_has_removed():
     after = end_of(rollout(version=V("1.0"), downgrade=True), member("a", turn_progress=work))
     joined = view(member("a"), member("b", "2.0"), rollout=None, rollout_end=after.rollout_end)
     assert reason(joined, "older_version").remedy.startswith(
-        "2.0 was given up; to remove that release: peerupgrade rollback 1.0"
+        "2.0 was given up; to remove it from b: peerupgrade rollback 1.0"
     )
 
 
 def test_nobody_is_advised_to_install_a_release_that_an_earlier_rollout_has_given_up():
     last = ended("2.1", rollback=True, given_up=(V("2.0"), V("2.1")))
     remedy = reason(view(*having("1.0", "2.0"), rollout=None, rollout_end=last), "older_version")
-    assert remedy.remedy.startswith("2.0 was given up; to remove that release: peerupgrade upgrade")
+    assert remedy.remedy.startswith("2.0 was given up; to remove it from b: peerupgrade upgrade")
 
 
 # --- the hold of an abort -------------------------------------------------------------------------
@@ -292,7 +292,15 @@ def test_a_downgrade_is_not_over_while_a_node_is_drained():
     assert rollout_decision(view(drained, rollout=rollout(**GOING_BACK[1])), NOW_MS, ()) is None
 
 
-# --- a failed verify step -------------------------------------------------------------------------
+# --- failed steps ---------------------------------------------------------------------------------
+
+
+def test_a_node_that_has_undone_a_failed_takeover_does_not_make_the_release_look_harmless():
+    undone = at(TurnStep.UNDRAIN, TurnState.ENDED, undo_began=0, **BACK)
+    paused = rollout(pause=Hold("a", "a: restart failed", 1))
+    told = reason(view(member("a", turn_progress=undone), rollout=paused), "rollout_paused")
+    assert "no fault" not in told.evidence
+    assert "abort --rollback" in told.remedy
 
 
 def test_why_keeps_naming_a_node_that_serves_without_its_verify_step():

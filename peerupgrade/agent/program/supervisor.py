@@ -29,7 +29,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
@@ -82,6 +82,7 @@ class Supervisor:
 
     Attributes:
         task: The supervising task. It runs until `stop`, and fails only after an internal error.
+        must_stop_first: Says whether the present turn rules out a takeover.
 
     Raises:
         ConfigError: The command is invalid.
@@ -102,6 +103,7 @@ class Supervisor:
         self._waiters = Waiters()
         self._run: ProgramRun | None = None
         self.succession = Succession(self._starter, self._log)
+        self.must_stop_first: Callable[[], bool] = lambda: False
         self._is_starting = False  # a version was chosen, and its process is not there yet
         self._record = acting_file.with_name("program")  # describes the program for the next agent
         self._adopted = adopted  # reset once the node operates
@@ -302,7 +304,7 @@ class Supervisor:
 
     async def _restart(self, context: TurnContext) -> str | None:
         old = self._run
-        if old is not None and self._goes_on() and not self._node.stops_program_first:
+        if old is not None and self._goes_on() and not self.must_stop_first():
             versions, variables = await self._read(), self._variables()
             if versions == old.versions and TurnKind.of(context.task) is TurnKind.INSTALL:
                 self._in_turn = True

@@ -220,6 +220,10 @@ def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> 
     if has_too_many_failures(rollout):
         yield reasons.paused_by_failures(pause, rollout)
         return
+    member = snapshot.members.get(pause.by)
+    if member and member.turn_progress and member.turn_progress.undo_began is not None:
+        yield reasons.paused_by_takeover(pause, member, rollout)
+        return
     recovered = (
         pause.by in upgraded_names(snapshot) | pending_names(snapshot)
         and is_healthy(snapshot.members[pause.by].health)

@@ -601,8 +601,9 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     older = frozenset[str]().union(*(names for version, names in installed if version < highest))
     left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
     older -= expected
-    removal = ""
+    removal = holders = ""
     if last is not None and is_given_up(record, highest):
+        holders = groups.join_members(snapshot, installed[-1][1])
         removal = f"rollback {last.version}" if last.has_succeeded else members.ABORT_ROLLBACK
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     for member in groups.by_name(snapshot, older | standby):
@@ -621,6 +622,7 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
                     left_out,
                     was_downgraded=downgraded,
                     removal=removal,
+                    holders=holders,
                 )
             )
         oldest = min(record.acting, record.data)

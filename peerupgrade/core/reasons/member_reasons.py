@@ -36,19 +36,21 @@ def older_version(
     *,
     was_downgraded: bool = False,
     removal: str = "",
+    holders: str = "",
 ) -> Blocker:
     """A member still has an older release.
 
     `highest` is the newest version that any member has. The remedy depends on the cause. After a
     rollback, `not_rolled_back` names the members that were left at the newer release.
     `was_downgraded` says that this member got its release from a downgrade that has not reached all
-    others. If the newest version was given up, `removal` is the command that removes it.
+    others. If the newest version was given up, `removal` is the command that removes it from the
+    `holders`.
     """
     action = f"install {highest} on {member.id}"
     if removal:
         action = (
-            f"{highest} was given up; to remove that release: peerupgrade {removal}; or roll out"
-            " one that works: peerupgrade upgrade start VERSION"
+            f"{highest} was given up; to remove it from {holders}: peerupgrade {removal}; or roll"
+            " out a release that works: peerupgrade upgrade start VERSION"
         )
     if not_rolled_back:
         action = (
@@ -297,8 +299,10 @@ def program_unhealthy(member: Member) -> Blocker:
         remedy = f"wait: a program counts as started after it has run for a while; or {remedy}"
     elif member.turn_progress is not None and member.turn_progress.before < member.installed:
         is_active = member.operating == member.installed
-        back = "rollback" if is_active else ABORT_ROLLBACK
-        remedy += f"; or return to the last good release: peerupgrade {back}"
+        goal = "the version before" if is_active else "the last good release"
+        remedy += (
+            f"; or return to {goal}: peerupgrade {'rollback' if is_active else ABORT_ROLLBACK}"
+        )
         offers = Offer.NONE if is_active else Offer.ROLLBACK
     return Blocker(
         program_unhealthy.code,

@@ -177,6 +177,17 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
     )
 
 
+def paused_by_takeover(pause: Hold, member: Member, rollout: Rollout) -> Blocker:
+    """Return the blocker for a rollout whose node has undone its failed upgrade by itself (R43)."""
+    blocker = paused(pause)
+    action = (
+        f"fix what it reports, then: {blocker.action}; or give up: peerupgrade"
+        f" {abort_command(rollout)}"
+    )
+    evidence = f"{blocker.evidence}; {member.id} has {member.installed} installed again"
+    return replace(blocker, evidence=evidence, action=action, offers=Offer.RESUME | Offer.ROLLBACK)
+
+
 def paused_by_failures(pause: Hold, rollout: Rollout) -> Blocker:
     """Return the blocker for a rollout that has left out more nodes than it may."""
     action = (
