@@ -6,7 +6,7 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.good_release import given_up
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.member import Health, HealthState, StoppedNode
+from peerupgrade.core.model.member import Health, HealthState, MembershipState, StoppedNode
 from peerupgrade.core.model.record import Bake, UpgradeInProgress
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.raising.abort_hold import abort_hold
@@ -143,7 +143,9 @@ def test_a_rollout_stays_open_for_a_node_that_is_rebooting(how, has, stopped_wit
 
 
 def test_a_rollback_that_a_restored_raise_has_overtaken_does_not_say_rolled_back():
-    shown = view(brought("a"), rollout=rollout(rollback=True), acting="2.0")
+    restored = member("b", membership=MembershipState.STANDBY)
+    shown = view(brought("a"), restored, rollout=rollout(rollback=True), acting="2.0")
+    assert not pending_members(shown)
     assert rollout_decision(shown, NOW_MS, ()).inputs.endswith("aborted")
 
 
