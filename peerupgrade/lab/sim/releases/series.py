@@ -244,8 +244,8 @@ class Series(Fleet):
                 self._downgrade(release, good)
         elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
             self._roll_back_late(release)
-        elif not (end.aborted or end.all_left_out):
-            ledger.done = release  # without the skipped nodes
+        elif not end.aborted and (self._all_have(release) or not end.all_left_out):
+            ledger.done = release  # although nodes were skipped
 
     def _downgrade(self, release: int, good: int) -> None:
         ledger, version = self._ledger, self.world.versions[good]
