@@ -61,6 +61,11 @@ def test_series_that_failed_with_the_rules_of_0_2_0(seed, what):
     check(seed)
 
 
+@pytest.mark.parametrize("seed", [880305, 880329, 880419])
+def test_the_account_allows_an_undone_takeover_and_a_skip_after_the_upgrade(seed):
+    check(seed)
+
+
 def is_noticed(problem, first):
     """The first seed shows the problem at present; the others allow for changes of the rules."""
     return any(problem in problem_of(series(seed)) for seed in range(first, first + 100))

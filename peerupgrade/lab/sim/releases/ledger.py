@@ -60,7 +60,10 @@ class Ledger:
         assert isinstance(world, Hosts)
         machine, progress = what.machine, what.order.progress
         release, has = world.versions.index(progress.version), (machine.name, machine.version)
-        if progress.step is TurnStep.INSTALL:
+        running = world.programs.process_on(machine)
+        # An abort leaves a node with the release that serves, so that must be on its disk (R43).
+        keeps_running = progress.is_undoing and running is not None and running.release == release
+        if progress.step is TurnStep.INSTALL and not keeps_running:
             self._check_install(world, machine, release)
         if (
             progress.step is TurnStep.VERIFY
