@@ -269,10 +269,11 @@ def test_resuming_accepts_the_failures_that_have_caused_the_pause(by, excused):
 
 
 @pytest.mark.parametrize("another_serves", [False, True])
-def test_a_rollback_goes_on_while_the_release_breaks_the_restored_nodes(another_serves):
+@pytest.mark.parametrize("last", [brought("c"), member("c", "2.0")], ids=["upgraded", "joined"])
+def test_a_rollback_goes_on_while_the_release_breaks_the_restored_nodes(last, another_serves):
     work = at(TurnStep.RETURN, version=V("1.0"), before=V("2.0"))
     members = [member("a", turn_progress=work, health=health()), member("b", health=health())]
-    members += [brought("c"), *[member("d")] * another_serves]
+    members += [last, *[member("d")] * another_serves]
     back = rollout(turn(version=V("1.0"), restores=True), rollback=True, excused=())
     decision = rollout_decision(view(*members, rollout=back), NOW_MS, ())
     assert bool(decision and decision.record.rollout.turns[0].abandoned) != another_serves

@@ -30,6 +30,7 @@ from peerupgrade.core.rollout.members import (
     is_work_of,
     names_in_maintenance,
     names_in_turn,
+    pending_names,
     takes_part,
     unhealthy_names,
     upgraded_names,
@@ -77,7 +78,9 @@ def overrule_disturbances(snapshot: Snapshot, rollout: Rollout) -> Rollout:
 def failed_bystanders(snapshot: RolloutSnapshot) -> frozenset[str]:
     """Return the bystanders that fail while another member has or gets the new release."""
     rollout = snapshot.record.rollout
-    if rollout.excused is None or not (rollout.turns or upgraded_names(snapshot)):
+    # A rollback also removes the release from members that have joined with it.
+    is_left = rollout.phase is RolloutPhase.ROLLING_BACK and pending_names(snapshot)
+    if rollout.excused is None or not (rollout.turns or upgraded_names(snapshot) or is_left):
         return frozenset()
     unhealthy = groups.names_where(snapshot, is_unhealthy).difference(rollout.excused)
     failed = unhealthy.union(blamed_members(snapshot))

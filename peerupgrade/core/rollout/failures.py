@@ -33,6 +33,7 @@ from peerupgrade.core.rollout.decisions import changed, paused_by
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
     failed_after_upgrade,
+    has_yet_to_go_back,
     is_rolling_back,
     names_in_maintenance,
     pending_names,
@@ -165,7 +166,10 @@ def _go_on_going_back(
     rollout = record.rollout
     waiting = awaiting_repair(snapshot)
     if is_old_release_down(snapshot, liveness):
-        waiting |= pending_names(snapshot) & upgraded_names(snapshot)
+        untried = groups.names_where(
+            snapshot, has_yet_to_go_back, groups.record_without_turns(snapshot)
+        )
+        waiting = untried & pending_names(snapshot)
     following = map(snapshot.members.__getitem__, waiting - names_in_maintenance(snapshot))
     if rollout.pause or not any(is_available(record, member, liveness) for member in following):
         return None

@@ -198,9 +198,14 @@ def awaiting_repair(snapshot: Snapshot) -> frozenset[str]:
 
 
 def _awaits_repair(record: RolloutRecord, member: Member) -> bool:
+    return serves_nobody(member) and has_yet_to_go_back(record, member)
+
+
+def has_yet_to_go_back(record: RolloutRecord, member: Member) -> bool:
+    """True if the member is on the way back, and has not had a turn for that yet."""
     rollout, progress = record.rollout, member.turn_progress
     was_tried = progress is not None and progress.is_restoring and _is_in(rollout, progress)
-    return goes_back(rollout, member) and serves_nobody(member) and not was_tried
+    return goes_back(rollout, member) and not was_tried
 
 
 def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:

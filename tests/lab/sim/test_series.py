@@ -47,6 +47,7 @@ def check(seed):
         (0, "a rollback left a node with another release"),
         (8, "a rollback stalled on a broken resource that all nodes share"),
         (717, "the same, after the rollback of a single node"),
+        (880848, "the same, because a new host had the release that breaks the old one"),
         (5, "a release whose requests failed went beyond the budget"),
         (214, "failing requests held back the bake time, and the rollout never stopped"),
         (67, "the hold of an abort outlasted it"),
@@ -56,7 +57,7 @@ def check(seed):
         (62, "a node that was restarted beside a newer one was locked out"),
     ],
 )
-def test_series_that_failed_with_the_rules_of_0_2_0(seed, what):
+def test_series_that_have_failed_before(seed, what):
     print(what)
     check(seed)
 
