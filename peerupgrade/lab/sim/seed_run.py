@@ -141,7 +141,8 @@ def _converge(world: World) -> str:
 
     The time limit starts over whenever a fault that was set up earlier still strikes a node. The
     limit is extended once if a program has crashed, because that program counts as healthy again
-    only after running twice as long as it did before the crash.
+    only after running twice as long as it did before the crash. The same goes for a rollback that
+    is under way, which may have to reach every node before the upgrade can begin again.
     """
     _end_faults(world)
     heal_s = HEAL_S + (_ANONYMOUS_S if world.config.anonymous else 0.0)
@@ -158,7 +159,9 @@ def _converge(world: World) -> str:
         next_help_s += _HELP_EVERY_S
         if world.sprung.total() > sprung:
             deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
-        if world.agenda.now_s >= deadline_s and _has_crashed_program(world):
+        record = world.store.state.record
+        rolls_back = record is not None and record.rollout is not None and record.rollout.rollback
+        if world.agenda.now_s >= deadline_s and (rolls_back or _has_crashed_program(world)):
             deadline_s, extension_s = deadline_s + extension_s, 0.0
     for machine in world.machines.values():
         membership = machine.node.membership if machine.node else None
