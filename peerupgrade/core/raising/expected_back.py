@@ -27,6 +27,7 @@ def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
     if not expected or snapshot.record is None or snapshot.record.downgraded_from is not None:
         return ()
     lowest = groups.by_installed(snapshot)[0][0]
+    # mutant: R70
     return tuple(node for node in expected if node.installed < lowest)[-STOPPED_MAX:]
 
 

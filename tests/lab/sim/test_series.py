@@ -62,8 +62,8 @@ def test_series_that_have_failed_before(seed, what):
     check(seed)
 
 
-@pytest.mark.parametrize("seed", [880305, 880329, 880419])
-def test_the_account_allows_an_undone_takeover_and_a_skip_after_the_upgrade(seed):
+@pytest.mark.parametrize("seed", [880305, 880329, 880419, 881742])
+def test_the_account_allows_for_undone_takeovers_and_for_skips(seed):
     check(seed)
 
 

@@ -27,7 +27,7 @@ from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.releases.fleet import Fleet
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.ledger import Ledger
-from peerupgrade.lab.sim.releases.programs import Flaw, Programs
+from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
 from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERVISION
 
 _VERSIONS = ("1.0", "2.0", "2.1", "3.0", "4.0")
@@ -72,6 +72,9 @@ class Series(Fleet):
         self._form()
         for release, flaw in self._flaws.items():
             self._between(release)
+            had = {machine.version for machine in self._machines}
+            if max(had) < ledger.done:  # the only nodes with that release have retired
+                ledger.done = min(had - ledger.given_up, default=OLD)
             is_tidy = not self._holds and self._acts_at(ledger.last_good(world))
             if flaw is Flaw.NONE and is_tidy and self._chance(0.4):
                 self._upgrade_by_hand(release)
