@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from peerupgrade.core.explain.notifications import Notification
     from peerupgrade.core.model.checks import Check
     from peerupgrade.core.model.probing import Probing
+    from peerupgrade.core.peers.peer import Peer
     from peerupgrade.errors import (
         ConfigError,
         ConflictError,
@@ -45,7 +46,7 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.node import Node
     from peerupgrade.runtime.operators.operations import Operations
     from peerupgrade.runtime.program.hook_callbacks import StepContext
-    from peerupgrade.runtime.program.peers import Peer
+    from peerupgrade.runtime.program.peers import PeerUpdate
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
@@ -68,6 +69,7 @@ __all__ = [
     "Operations",
     "OutageError",
     "Peer",
+    "PeerUpdate",
     "PeerUpgradeError",
     "Probing",
     "ProgramError",
@@ -96,7 +98,8 @@ _HOMES = {
     "NodeStatus": "peerupgrade.core.explain.node_status",
     "Notification": "peerupgrade.core.explain.notifications",
     "Operations": "peerupgrade.runtime.operators.operations",
-    "Peer": "peerupgrade.runtime.program.peers",
+    "Peer": "peerupgrade.core.peers.peer",
+    "PeerUpdate": "peerupgrade.runtime.program.peers",
     "Probing": "peerupgrade.runtime.node",
     "Record": "peerupgrade.runtime.collections.collection",
     "Settings": "peerupgrade.settings",

@@ -159,7 +159,7 @@ class AgentNode(Node):
         """Set the function that runs the configured commands which print the node's labels."""
         self._read_labels = read
 
-    async def update_labels(self) -> None:
+    async def reload_labels(self) -> None:
         """Run the commands that print label values, and report changed labels to the cluster.
 
         Raises:
@@ -176,7 +176,7 @@ class AgentNode(Node):
         """Regularly refresh the node's labels: key-value pairs by which upgrades select nodes."""
         while True:
             with suppress(ConfigError):  # the prepare step of the next rollout reports it
-                await self.update_labels()
+                await self.reload_labels()
             await asyncio.sleep(_LABELS_S)
 
     def change_settings(self, settings: Settings, changed: Collection[str]) -> None:
@@ -315,7 +315,7 @@ def with_labels(node: AgentNode, prepare: RunStep | None) -> RunStep:
     """
 
     async def run(context: TurnContext) -> str | None:
-        await node.update_labels()
+        await node.reload_labels()
         return None if prepare is None else await call_step(prepare, context)
 
     return run

@@ -16,6 +16,7 @@ from math import inf
 from typing import Literal, assert_never
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from peerupgrade.core.data.converter import Converter
 from peerupgrade.core.data.pace import Pace
@@ -24,6 +25,7 @@ from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
+from peerupgrade.core.mastership.master_jobs import MasterJobs
 from peerupgrade.core.mastership.observers import needs_caretaker
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Supervision
@@ -42,7 +44,7 @@ from peerupgrade.core.messages.broadcasts import (
     StoreUnverified,
     Subscribed,
 )
-from peerupgrade.core.messages.effects import Effect, PersistedState, Requester, Timer
+from peerupgrade.core.messages.effects import Effect, PersistedState, Requester, Timer, WatchMembers
 from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
     CallbacksChanged,
@@ -57,6 +59,7 @@ from peerupgrade.core.messages.inputs import (
     Input,
     InstalledChanged,
     LockReplied,
+    MasterJobsEnded,
     MemberMessagesReceived,
     PacketReceived,
     Persisted,
@@ -75,6 +78,7 @@ from peerupgrade.core.messages.inputs import (
     TimerFired,
     TurnStepEnded,
     TurnStepWaits,
+    WatchPeers,
 )
 from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, Table, fitting_labels
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done, Failed, Unverified
@@ -85,6 +89,7 @@ from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.peers.peer_list import PeerList
 from peerupgrade.core.rollout.judgement import Judgement
 from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
@@ -139,6 +144,8 @@ class NodeCore:
     node_upgrade: NodeUpgrade = field(init=False)
     judgement: Judgement = field(init=False)
     gossip: Gossip | None = None
+    jobs: MasterJobs = field(default_factory=MasterJobs)
+    peer_list: PeerList | None = None  # None until the program asks for its peers
     witness: Witness = field(default_factory=Witness)
     _gossiped_state: tuple[object, ...] = ()  # this node's state as it was last given to gossip
     _gossip_read_s: float = -inf  # time of the last read that gossip caused
@@ -178,17 +185,21 @@ class NodeCore:
             effects += self.mastership.resign(now, 0.0)
             effects += self._reconcile_mastership(now, durable=True)
         self.witness.follow_store(now, self.membership)
-        effects += self._dispatch(now, event)
+        if not self.jobs.postpone(event):
+            effects += self._dispatch(now, event)
         if self.witness.follow_gossip(now):
             effects += self.master.reachability_changed(now)
         durable = True
         if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
             durable = event.reply.durable
         effects += self._reconcile_mastership(now, durable)
+        if self.membership.process.jobs:
+            effects += self._reconcile_jobs(now)
         # A preparation must not run beside a step of the node's upgrade (R34).
         if self.node_upgrade.running is None:
             effects += self.preparation.reconcile()
-        effects += self.node_upgrade.reconcile(now)
+        if self.jobs.running is None:  # mutant: R72 drain
+            effects += self.node_upgrade.reconcile(now)
         if self.checks:
             effects += self.judgement.reconcile(now)
         if self.converter.formats:
@@ -197,6 +208,8 @@ class NodeCore:
             effects += self.converter.reconcile(now, due, record)
         if self.gossip is not None:
             effects += self._reconcile_gossip(now, self.gossip)
+        if self.peer_list is not None:
+            effects += self.peer_list.follow(now, event)
         return effects
 
     def clone(self, rng: Rng) -> NodeCore:
@@ -208,6 +221,7 @@ class NodeCore:
         clone.mastership = mastership = copy(self.mastership)
         clone.master = self.master.clone(timers)
         clone.witness = clone.master.witness
+        clone.jobs = copy(self.jobs)
         clone.converter = converter = copy(self.converter)
         clone.prober = prober = copy(self.prober)
         clone.node_upgrade = walker = copy(self.node_upgrade)
@@ -252,14 +266,47 @@ class NodeCore:
             return effects
         if self._is_fenced:
             effects += self.mastership.resign(now, self.lock.ttl_s / 3)
-        must_hand_over = self.master.hooks.needs_other_master or self.master.must_hand_over
-        if must_hand_over and self.master.epoch == self.mastership.epoch != 0:
-            effects += self.mastership.make_way(now)
+        if (successor := self._handover(now)) is not None and self.jobs.running is None:
+            effects += self.mastership.make_way(now, successor)
         if self.mastership.holding and self.master.epoch != self.mastership.epoch:
             effects += self.master.begin(now, self.mastership.epoch, self.mastership.token, durable)
         elif not self.mastership.holding and self.master.epoch:
             effects += self.master.end()
+            if self.peer_list is not None:  # it shares the master's subscription
+                effects.remove(WatchMembers(on=False))
         return effects
+
+    def _handover(self, now: float) -> str | None:
+        """Return who should be master in this node's place: "" for anyone, None for nobody."""
+        master = self.master
+        if not master.epoch or master.epoch != self.mastership.epoch:
+            return None
+        if master.hooks.needs_other_master or master.must_hand_over:
+            successor = ""
+        elif master.successor and not master.hooks.is_running:
+            successor = master.successor
+        else:
+            return None
+        return successor if self.mastership.may_make_way(now, successor) else None
+
+    def _reconcile_jobs(self, now: float) -> list[Effect]:
+        snapshot = self.master.snapshot
+        is_in_office = snapshot is not None and snapshot.verified and self._handover(now) is None
+        effects = self.jobs.reconcile(
+            now, self.membership, self.mastership, is_in_office=is_in_office
+        )
+        self.mastership.has_running_jobs = self.jobs.running is not None
+        return effects
+
+    def _jobs_ended(self, now: float) -> list[Effect]:
+        self.mastership.has_running_jobs = False
+        return [effect for command in self.jobs.ended() for effect in self._command(now, command)]
+
+    def _watch_peers(self) -> list[Effect]:
+        if self.peer_list is not None:
+            return []
+        self.peer_list = PeerList(self.membership, self.witness)
+        return [] if self.master.epoch else [WatchMembers(on=True)]
 
     @property
     def _is_fenced(self) -> bool:
@@ -297,6 +344,8 @@ class NodeCore:
                 | InstalledChanged()
                 | DetailsChanged()
                 | CallbacksChanged()
+                | WatchPeers()
+                | MasterJobsEnded()
                 | SetAway()
                 | Resign()
                 | Stop()
@@ -369,6 +418,8 @@ class NodeCore:
         | InstalledChanged
         | DetailsChanged
         | CallbacksChanged
+        | WatchPeers
+        | MasterJobsEnded
         | SetAway
         | Resign
         | Stop,
@@ -386,6 +437,10 @@ class NodeCore:
                 known = (self.membership.config.installed, self.membership.config.lowest)
                 probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i
                 return probes + self.session.installed_changed(now, event)
+            case MasterJobsEnded():
+                return self._jobs_ended(now)
+            case WatchPeers():
+                return self._watch_peers()
             case SetAway(away):
                 if not away and self.membership.is_in_upgrade:
                     return []  # a node must not serve before its upgrade has ended (R26)
@@ -416,6 +471,8 @@ class NodeCore:
                 return self.converter.replied(now, event.call, event.reply)
             case Requester.GOSSIP:
                 return self.gossip.replied(now, event.reply) if self.gossip is not None else []
+            case Requester.PEERS:
+                return []  # `handle` shows every input to the list of peers
             case _:
                 assert_never(event.requester)
 
@@ -427,12 +484,15 @@ class NodeCore:
                 return self.mastership.contend(now)
             case Timer.EXTEND:
                 return self.mastership.extend(now)
-            case Timer.STEP_DOWN | Timer.LEASE | Timer.TURN:
+            case Timer.STEP_DOWN | Timer.LEASE | Timer.TURN | Timer.PEERS:
                 return []  # `handle` checks these deadlines with every input
             case Timer.HEALTH | Timer.HEALTHY_AFTER | Timer.CHECKS:
                 return self._monitor(now, fired.timer)
             case Timer.RETRY_STORE | Timer.RETRY_SWITCH | Timer.RENEW_LEASE | Timer.CHECK_IN:
                 return _MEMBERSHIP_TIMERS[fired.timer](self.session, now)
+            case Timer.MASTER_JOBS:
+                self.jobs.timer_fired()
+                return []
             case Timer.DECIDE:
                 return self.master.decide(now)
             case Timer.CONVERT:
@@ -459,8 +519,8 @@ class NodeCore:
                 return self._dispatch(now, MemberMessagesReceived((event.broadcast,)))
             case MasterHeartbeat():
                 return self._receive_heartbeat(now, event.broadcast)
-            case LockReleased():
-                return self.mastership.receive_release(now)
+            case LockReleased(successor):
+                return self.mastership.receive_release(now, successor)
             case MemberExcluded() | MemberReplaced():
                 return self._member_removed(now, event.broadcast)
             case StoreUnverified():
@@ -548,10 +608,15 @@ class NodeCore:
         Gossip spreads both directly from node to node, without the store. If the node has stopped,
         gossip tells the other nodes so.
         """
-        membership = self.membership
+        membership, me, process = self.membership, gossip.me, self.membership.process
         if not membership.registered:
-            stopped = membership.state is NodeState.STOPPED
-            return gossip.leave(now) if stopped else []
+            if membership.state is NodeState.STOPPED:
+                return gossip.leave(now)
+            if me is None or me.announced == process.announced:
+                return []
+            # An ephemeral node serves on without the store, so its peers still need its news.
+            news = replace(self._heartbeat(me.address), operating=me.operating)
+            return gossip.update_own(now, news)
         effects: list[Effect] = []
         config = membership.config
         state = (
@@ -559,6 +624,7 @@ class NodeCore:
             config,
             membership.operating,
             membership.member_state,
+            process.announced,
         )
         if state != self._gossiped_state:
             self._gossiped_state = state
@@ -581,6 +647,8 @@ class NodeCore:
             membership=self.membership.member_state,
             zone=config.zone,
             labels=fitting_labels(config.labels),
+            is_closed=self.membership.process.is_closed,
+            announced=self.membership.process.announced,
         )
 
     def _receive_packet(self, now: float, packet: Packet) -> list[Effect]:

@@ -53,7 +53,8 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 
     A request gets the status 503 while the node may not serve. WebSockets are not kept at one
     version, so use `node.guard()` for each of their messages. Handlers find the node as
-    `request.app[NODE]`.
+    `request.app[NODE]`. Peers see the node as `operating` only between the application's startup
+    and its shutdown.
 
     Args:
         app: An application that has not started. The middlewares that it already has run before the
@@ -111,6 +112,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     app[NODE] = node
     app.cleanup_ctx.append(partial(_operate, node, follows_contexts=bool(app.cleanup_ctx)))
     app.cleanup_ctx.insert(0, run)
+    app.on_shutdown.insert(0, lambda _: node.announce_shutdown())
     app.middlewares.append(guard)
 
 

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Container, MutableMapping
 from contextlib import AsyncExitStack, nullcontext
 from typing import Any, TypeAlias
 
+from peerupgrade.adapters.stop_signals import noticing_stop_signals
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
@@ -33,7 +34,8 @@ class NodeMiddleware:
 
     A request gets the status 503 while the node may not serve. WebSockets are not kept at one
     version, so use `node.guard()` for each of their messages. The node is also in the scope of each
-    request, under the key `peerupgrade`.
+    request, under the key `peerupgrade`. Peers see the node as `operating` from the end of the
+    application's startup until the server gets SIGTERM or SIGINT.
 
     Args:
         app: The ASGI application to wrap.
@@ -207,11 +209,17 @@ class _Lifespan:
             # A forked worker needs a node of its own to report its startup.
             internals_of(self._node).process.prepare(needs_store=True)
             async with running_reachable(self._node) if self._runs_node else nullcontext():
-                await self._run_application(app, scope)
+                # A server sends the shutdown event only when its last request has ended.
+                with noticing_stop_signals(self._close):
+                    await self._run_application(app, scope)
         except PeerUpgradeError as error:
             if not self._has_answered:
                 await self._send({"type": "lifespan.startup.failed", "message": str(error)})
             raise
+
+    def _close(self) -> None:
+        if self._node.is_running and (watch := internals_of(self._node).process.lifetime.watch):
+            watch.close()
 
     async def _run_application(self, app: Application, scope: Message) -> None:
         try:
@@ -230,13 +238,19 @@ class _Lifespan:
             )
         if not self._has_answered:  # it knows nothing of lifespans, as those of Django
             await self._answer({"type": "lifespan.startup.complete"})
-            await self._receive()
+            await self._receive_shutdown()
             await self._answer({"type": "lifespan.shutdown.complete"})
 
     async def _receive_again(self) -> Message:
         """Receive a lifespan event for the application, replaying the startup event first."""
         startup, self._startup = self._startup, None
-        return startup if startup is not None else await self._receive()
+        return startup if startup is not None else await self._receive_shutdown()
+
+    async def _receive_shutdown(self) -> Message:
+        """Wait for the shutdown, and end the master jobs before the application cleans up."""
+        message = await self._receive()
+        await self._node.announce_shutdown()
+        return message
 
     async def _answer(self, message: Message) -> None:
         """Pass the application's lifespan answer on to the server.

@@ -10,7 +10,7 @@ belongs to one start in one process is in `life/lifetime.py`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
@@ -29,6 +29,7 @@ from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.peers.peer import Peer
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.internals import Internals
@@ -36,6 +37,7 @@ from peerupgrade.runtime.life.data_access import data_access
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.gatekeeper import Gatekeeper
 from peerupgrade.runtime.life.guard import Guard
+from peerupgrade.runtime.life.peer_watch import watch_peers
 from peerupgrade.runtime.life.process import Process
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.operators.receivers import Notifying, OnNotification
@@ -43,6 +45,8 @@ from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.install_endings import note_own_end
+from peerupgrade.runtime.program.master_jobs import MasterJob, register_job
+from peerupgrade.runtime.program.peers import PeerUpdate
 from peerupgrade.runtime.program.switches import OnActing
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
@@ -51,7 +55,6 @@ from peerupgrade.settings import Settings, check_name
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations
-    from peerupgrade.runtime.program.peers import Peer
 
 _DEFAULT_PROBING = Probing()
 
@@ -59,6 +62,7 @@ _T = TypeVar("_T")
 # Decorators return a function as it is, also for type checkers.
 _OnActing = TypeVar("_OnActing", bound=OnActing)
 _HealthCheck = TypeVar("_HealthCheck", bound=HealthCheck)
+_MasterJob = TypeVar("_MasterJob", bound=MasterJob)
 _Measure = TypeVar("_Measure", bound=Measure)
 _OnNotification = TypeVar("_OnNotification", bound=OnNotification)
 _RunStep = TypeVar("_RunStep", bound=RunStep)
@@ -163,7 +167,8 @@ class Node(OldNode):
         This lasts until `startup_done` is called, within the limits described there, or until the
         node stops. Call it before the node starts if you can. A release that fails meanwhile does
         not lock the previous one out. The node can already be used. The program's health checks
-        must also pass before the acting version rises. The integrations do all this for you.
+        must also pass before the acting version rises. Meanwhile, its peers do not see the node as
+        `operating`. The integrations do all this for you.
         """
         self._declared.startup.begin()
         self._process.startup_changed()
@@ -177,6 +182,14 @@ class Node(OldNode):
         """
         self._declared.startup.succeed()
         self._process.startup_changed()
+
+    async def announce_shutdown(self) -> None:
+        """Tell the peers to stop calling this program, and end its master jobs.
+
+        Call this before you close your server. The node keeps working until it is stopped, so
+        requests can still finish. `stop` and the integrations for aiohttp and ASGI do this for you.
+        """
+        await self._process.announce_shutdown()
 
     def start_in_thread(self) -> None:
         """Start the node in a background thread, and wait until it may serve.
@@ -334,18 +347,34 @@ class Node(OldNode):
     async def peers(self) -> tuple[Peer, ...]:
         """Return the other nodes of the cluster, except observers, in the order of their names.
 
-        The store says who is a member. Heartbeats say how each one is, if the nodes gossip.
+        Call only those that are `operating`. The first call reads the store. From then on, the node
+        keeps the list current, so you can ask for it before each message.
 
         Raises:
             UnavailableError: The node has not started, or knows of no peer while the store is down.
         """
         return await self._declared.mode.peers(self._process)
 
-    def watch_peers(self) -> AsyncIterator[tuple[Peer, ...]]:
-        """Yield the result of `peers` now and after each change, until the started node stops."""
-        from peerupgrade.runtime.life.peer_watch import watch_peers
+    def watch_peers(self) -> AsyncIterator[PeerUpdate]:
+        """Yield the result of `peers` now and after each change, until the started node stops.
 
+        Each result also tells who has `joined`, `left` or `changed`. A slow reader gets all changes
+        since its previous result at once.
+        """
         return watch_peers(self._process.connected())
+
+    def update_labels(self, labels: Mapping[str, str | None]) -> None:
+        """Set some of the node's labels, before its start or while it runs. None removes a label.
+
+        Raises:
+            ConfigError: A label is not text, or there are too many or too long ones. Nothing
+                changes then.
+            UnavailableError: The node runs in the process from which this one was forked.
+        """
+        if self._process.followed is not None and self.is_running:
+            self._process.connected()
+        self._declared.update_labels(labels)
+        self._process.lifetime.labels_changed()
 
     @property
     def operations(self) -> Operations:
@@ -484,6 +513,24 @@ class Node(OldNode):
         self._application.switches.on_acting(callback)
         self._process.lifetime.registered()
         return callback
+
+    def while_master(self, job: _MasterJob) -> _MasterJob:
+        """Decorator: run `await job(epoch)` while this node is the master.
+
+        The job begins after the application's startup. It is cancelled before another master can
+        begin, and before this node is drained, set away or stopped. If it fails, that is logged,
+        and it runs again after a pause. If it returns, the next master runs it again. A master
+        whose program lacks the job hands its role to a node that has it.
+
+        A process that is frozen or blocks its event loop cannot cancel the job in time. `epoch` is
+        higher for each new master, so a database can use it to refuse the writes of an earlier one.
+
+        Raises:
+            ConfigError: The job is not an `async def` with one argument, or its name is taken.
+        """
+        register_job(self._application.master_jobs, job)
+        self._process.lifetime.registered()
+        return job
 
     def before(self, version: str, *, name: str = "") -> Register:
         """Decorator: run `hook(context)` once before the acting version rises to `version`.

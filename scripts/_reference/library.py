@@ -24,7 +24,7 @@ from peerupgrade.guide import heading_id
 IMPORTED = {
     "peerupgrade": (
         *("Node", "NodeStatus", "Operations", "Settings", "Collection", "WriteBatch", "Record"),
-        *("StepContext", "TurnContext", "Check", "Probing", "Peer", "Notification"),
+        *("StepContext", "TurnContext", "Check", "Probing", "Peer", "PeerUpdate", "Notification"),
         *("BuiltInSteps", "Client"),
     ),
     "peerupgrade.integrations.aiohttp": ("add_node",),
@@ -47,7 +47,7 @@ IMPORTED = {
 }
 _NOT_CREATED_BY_USERS = {
     *("Collection", "Record", "StepContext", "TurnContext", "Notification", "BuiltInSteps"),
-    *("NodeStatus", "Operations", "Peer", "WriteBatch"),
+    *("NodeStatus", "Operations", "Peer", "PeerUpdate", "WriteBatch"),
 }
 _CALLED_BY_FRAMEWORKS = {"NodeMiddleware", "VirtualTimeLoop"}  # their methods are left out
 # Other modules of the package call these; programs do not.

@@ -221,7 +221,7 @@ class TestLock:
         assert (await stage.ask_lock(AcquireLock("m1", HOUR_MS))).epoch == 7
         await stage.ask_lock(ReleaseLock("n1"))
         await stage.ask_lock(ExtendLock("n1", HOUR_MS, 9))
-        assert (await stage.ask_lock(ReleaseLock("m1"))).granted
+        assert (await stage.ask_lock(ReleaseLock("m1", successor="b"))).granted
         assert not (await stage.ask_lock(ReleaseLock("m1"))).granted
 
     @pytest.mark.asyncio

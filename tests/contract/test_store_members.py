@@ -21,6 +21,7 @@ from peerupgrade.core.messages.requests import (
     FindSeeds,
     Init,
     Leave,
+    ReadCheckIns,
     ReadRecord,
     ReadSnapshot,
     Report,
@@ -286,6 +287,17 @@ class TestAdmit:
         refused = await told(stage, admit(), Refused, "excluded")
         assert refused.tombstone.by == "ann"
         assert (await told(stage, admit(token="a2"), Admitted)).incarnation == 2
+
+
+@pytest.mark.asyncio
+async def test_check_ins_are_read_for_the_named_members(stage):
+    labels, store = {"checked_in_at_ms": "7"}, stage.side.store
+    await formed(stage, V1, *(admit(n, n, check_in_ms=5000, labels=labels) for n in "abc"))
+    await stage.call(report(stage, "a"))
+    members = (await store.call(ReadSnapshot())).snapshot.members
+    read = await store.call(ReadCheckIns(("a", "b", "gone")))
+    assert read.checked_in_ms == {name: members[name].checked_in_at_ms for name in "ab"}
+    assert 7 < read.checked_in_ms["a"] <= read.now_ms
 
 
 class TestSeeds:

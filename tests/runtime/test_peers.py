@@ -1,15 +1,18 @@
 """A program learns who its peers are, from heartbeats or from the store."""
 
 import asyncio
+from collections import Counter
 from contextlib import AsyncExitStack, aclosing
+from pathlib import Path
 
 import pytest
 
-from peerupgrade import Node, Settings, UnavailableError
+from peerupgrade import ConfigError, Node, Settings, UnavailableError
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from tests.support.guide import programs
 from tests.support.waiting import WAIT_S, eventually, until
+
+CACHE = Path(__file__).parents[1] / "examples/peers/peer_cache.py"
 
 
 async def test_without_gossip_the_store_tells_of_each_change(cluster):
@@ -76,7 +79,7 @@ async def test_heartbeats_tell_of_a_stop_while_the_store_is_down(tmp_path):
 async def test_the_cache_of_the_guide_changes_its_format_without_a_failed_message(
     tmp_path, monkeypatch
 ):
-    new, old, source = {}, {}, programs()["peer_cache"]
+    new, old, source = {}, {}, CACHE.read_text()
     exec(source, new)
     exec(source.replace('line.startswith("[")', "False").replace('="2.0"', '="1.0"'), old)
     sent = {}
@@ -100,3 +103,90 @@ async def test_the_cache_of_the_guide_changes_its_format_without_a_failed_messag
         async with new["running"]("b", "127.0.0.1", free_port()) as b:
             await until(lambda: sum(sent.get(key, False) for key in b.entries) > 5)
         sending.cancel()
+
+
+async def offered(node):
+    await asyncio.sleep(0.05)
+    return [peer.name for peer in await node.peers() if peer.operating]
+
+
+async def test_a_peer_is_offered_from_its_startup_to_its_shutdown(cluster):
+    a, b = await cluster.start("a", "1.0"), await cluster.start("b", "1.0", Node.expect_startup)
+    await cluster.advance(minutes=2)
+    assert await offered(a) == []
+    assert await offered(b) == ["a"]
+    b.startup_done()
+    assert await offered(a) == ["b"]
+    await b.announce_shutdown()
+    async with b.guard():
+        assert await offered(a) == []
+
+
+async def test_a_program_that_works_without_reporting_its_startup_is_offered(cluster):
+    a, b = await cluster.start("a", "1.0"), await cluster.start("b", "1.0", Node.expect_startup)
+    for _ in range(30):
+        b.is_active("1.0")
+        await cluster.advance(seconds=1)
+    assert await offered(a) == ["b"]
+
+
+async def test_a_peer_with_a_lease_is_not_offered_while_its_stop_waits(cluster):
+    a, b = await cluster.start("a", "1.0"), await cluster.start("b", "1.0", lease_s=30)
+    async with asyncio.TaskGroup() as tasks, b.guard():
+        tasks.create_task(b.stop(leave=True))
+        assert await offered(a) == []
+
+
+async def test_a_watch_tells_who_has_joined_changed_and_left(cluster):
+    async def news():
+        update = await anext(updates)
+        kinds = {kind: getattr(update, kind) for kind in ("joined", "changed", "left")}
+        return [(kind, peer.name, peer.labels) for kind, peers in kinds.items() for peer in peers]
+
+    a, b = await cluster.start("a", "1.0"), await cluster.start("b", "1.0", labels={"x": "1"})
+    async with aclosing(a.watch_peers()) as updates:
+        assert await news() == [("joined", "b", {"x": "1"})]
+        b.update_labels({"y": "2"})
+        assert await news() == [("changed", "b", {"x": "1", "y": "2"})]
+        b.update_labels({"x": None})
+        await cluster.start("c", "1.0")
+        assert await news() == [("joined", "c", {}), ("changed", "b", {"y": "2"})]
+        await cluster.crash("b")
+        assert await news() == [("left", "b", {"y": "2"})]
+
+
+@pytest.mark.parametrize("labels", [{"port": 80}, {"x": "y" * 129}, {"x": "\ud800"}])
+def test_wrong_labels_change_nothing(labels):
+    node = Node(Settings(name="a", installed="1.0", labels={"x": "1"}))
+    with pytest.raises(ConfigError, match="labels"):
+        node.update_labels(labels)
+    assert node.settings.labels == {"x": "1"}
+
+
+@pytest.mark.parametrize("changes", [1, 2])
+async def test_new_labels_do_not_return_a_node_to_service(cluster, changes):
+    node = await cluster.start("a", "1.0", labels={"x": "first"})
+    for number in range(changes):
+        node.update_labels({"x": str(number)})
+    await node.operations.set_away(True)
+    await cluster.advance(seconds=10)
+    assert node.operating is None
+
+
+async def test_reading_the_list_asks_the_store_only_for_check_ins(cluster, monkeypatch):
+    nodes = [await cluster.start(name, "1.0") for name in "abc"]
+    asked, execute = Counter(), cluster.store.execute
+
+    def counted(request):
+        asked[type(request).__name__] += 1
+        return execute(request)
+
+    monkeypatch.setattr(cluster.store, "execute", counted)
+    await cluster.advance(minutes=1)
+    assert asked["ReadCheckIns"] == 0
+    await offered(nodes[1])
+    asked.clear()
+    for _ in range(1200):
+        assert await offered(nodes[1]) == ["a", "c"]
+    assert asked["ReadSnapshot"] <= 5  # these are the master's
+    assert 0 < asked["ReadCheckIns"] <= 6

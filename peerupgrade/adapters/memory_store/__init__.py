@@ -13,7 +13,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, get_args
 
-from peerupgrade.adapters.memory_store.admission import admit, exclude, init, leave, report, seeds
+from peerupgrade.adapters.memory_store.admission import (
+    admit,
+    exclude,
+    init,
+    leave,
+    read_check_ins,
+    report,
+    seeds,
+)
 from peerupgrade.adapters.memory_store.converting import audit, convert, resolve
 from peerupgrade.adapters.memory_store.decisions import claim, commit, hold, write_command
 from peerupgrade.adapters.memory_store.documents import fetch, purge, scan, write
@@ -40,6 +48,7 @@ from peerupgrade.core.messages.requests import (
     Import,
     Init,
     Leave,
+    ReadCheckIns,
     ReadMember,
     ReadRecord,
     ReadSnapshot,
@@ -103,6 +112,7 @@ def _read_all(tx: Transaction, request: ReadSnapshot) -> SnapshotRead:
 _RULES: Mapping[type[ServerRequest], Callable[[Transaction, Any], Reply]] = {
     ReadRecord: lambda tx, _: tx.view,
     ReadSnapshot: _read_all,
+    ReadCheckIns: read_check_ins,
     ReadMember: read_member,
     FindSeeds: seeds,
     Fence: fence,

@@ -9,6 +9,7 @@ from peerupgrade.core.admission import decide_admission, violated_level_rule
 from peerupgrade.core.messages.broadcasts import MemberExcluded
 from peerupgrade.core.messages.replies import (
     Admitted,
+    CheckInsRead,
     Conflict,
     Done,
     NotMember,
@@ -17,7 +18,15 @@ from peerupgrade.core.messages.replies import (
     SeedsFound,
     Unverified,
 )
-from peerupgrade.core.messages.requests import Admit, Exclude, FindSeeds, Init, Leave, Report
+from peerupgrade.core.messages.requests import (
+    Admit,
+    Exclude,
+    FindSeeds,
+    Init,
+    Leave,
+    ReadCheckIns,
+    Report,
+)
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import (
@@ -39,6 +48,13 @@ TOMBSTONE_MS = 30 * 24 * 3600 * 1000  # longer than any lease or outage
 # A node whose lease has ended gives up its incarnation by itself, and containers die often.
 _BY_LEASE_MS = 3600 * 1000
 _SEEDS = 6  # some may be unreachable
+
+
+def read_check_ins(tx: Transaction, request: ReadCheckIns) -> Reply:
+    """Return when each of some members last checked in."""
+    members = tx.state.members
+    times = {name: members[name].checked_in_at_ms for name in request.ids if name in members}
+    return CheckInsRead(tx.now_ms, times, tx.view)
 
 
 def seeds(tx: Transaction, request: FindSeeds) -> Reply:

@@ -52,10 +52,10 @@ def execute_lock(
             members = len(store.members) if store else 0
             heartbeat = MasterHeartbeat(epoch, *known, members_revision, ttl_ms, identity, members)
             return LockReply(True, 0, lock.epoch), [heartbeat] if epoch else []  # not master yet
-        case ReleaseLock(token):
+        case ReleaseLock(token, successor):
             if not held or lock.token != token:
                 return LockReply(False, 0, lock.epoch), []
             lock.token, lock.until_ms = "", 0
-            return LockReply(True, 0, lock.epoch), [LockReleased()]
+            return LockReply(True, 0, lock.epoch), [LockReleased(successor)]
         case _:
             assert_never(request)

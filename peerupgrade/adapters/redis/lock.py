@@ -220,8 +220,8 @@ class RedisLockServer:
                 return [token, str(ttl_ms)]
             case ExtendLock(token, ttl_ms, epoch):
                 return [token, str(ttl_ms), str(epoch), self._channel]
-            case ReleaseLock(token):
-                return [token, self._channel]
+            case ReleaseLock(token, successor):
+                return [token, self._channel, successor]
 
     def _set_failure(self, failure: Failed, *, is_expected: bool = False) -> None:
         """Remember why the lock server has failed, and log each kind of failure once per outage."""

@@ -53,6 +53,7 @@ from peerupgrade.core.messages.replies import (
     Admitted,
     Attached,
     Audited,
+    CheckInsRead,
     Claimed,
     Conflict,
     Done,
@@ -466,6 +467,9 @@ def _read_reply(raw: Sequence[Any], view: View) -> Reply:
     match status:
         case "view":
             return view
+        case "check_ins":
+            times = zip(rest[1][::2], map(int, rest[1][1::2]), strict=True)
+            return CheckInsRead(int(rest[0]), dict(times), view)
         case "seeds":
             return SeedsFound(tuple(rest[0]))
         case "admitted":

@@ -173,6 +173,8 @@ class _Beat(Struct, array_like=True, gc=False, frozen=True):
     reported_by: _Name = ""
     zone: _Text = ""
     labels: Annotated[dict[_Text, _Text], Meta(max_length=LABELS_MAX)] = {}
+    is_closed: bool = False
+    announced: _Count = 0
 
 
 _decode_beat = msgspec.msgpack.Decoder(_Beat).decode
@@ -190,6 +192,8 @@ def _heartbeat_to_array(beat: Heartbeat) -> tuple[object, ...]:
         beat.operating,
         _MEMBERSHIP_NUMBERS[beat.membership],
     )
+    if beat.is_closed or beat.announced:
+        return (*array, beat.reported_by, beat.zone, beat.labels, beat.is_closed, beat.announced)
     if beat.reported_by or beat.zone or beat.labels:
         return (*array, beat.reported_by, beat.zone, beat.labels)
     return array
@@ -210,6 +214,8 @@ def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
         beat.reported_by,
         beat.zone,
         beat.labels,
+        beat.is_closed,
+        beat.announced,
     )
 
 

@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from enum import Enum, auto
 from functools import cached_property
+from math import inf
 
 import msgspec
 from msgspec import Struct
@@ -122,6 +123,15 @@ def failed_names(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
         for member in down
         if not member.check_in_ms or _is_long_silent(member, snapshot.now_ms)
     )
+
+
+def may_be_down_at_ms(member: Member, evidence: Evidence) -> float:
+    """Return the earliest time at which a member that stays silent can be judged to be down."""
+    if not member.check_in_ms:
+        return 0 if member.id in evidence.failed else inf
+    is_lost = evidence.lost_at_ms.get(member.id, 0) > member.seen_at_ms
+    silence_ms = member.check_in_ms + ANSWER_MS if is_lost else _MISSED_MAX * member.check_in_ms
+    return member.seen_at_ms + silence_ms + 1
 
 
 def _is_long_silent(member: Member, now_ms: int) -> bool:

@@ -29,6 +29,11 @@ class DueHooks:
     finished: Job | None = None
     _running: Job | None = None
 
+    @property
+    def is_running(self) -> bool:
+        """True while hooks run on this node."""
+        return self._running is not None
+
     def begin(self) -> None:
         """Forget the results of hooks, such as migrations, from this node's last time as master."""
         self.failure, self.needs_other_master, self.finished = "", False, None

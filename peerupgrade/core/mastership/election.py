@@ -56,6 +56,9 @@ _FIRST_CONTENDERS = 10
 _OTHERS_WAIT_S, _OTHERS_JITTER_PER_NODE_S = 1.0, 0.0005
 _WAIT_S_MIN = 0.005
 _HEARTBEAT_DELAY_S = 0.1
+# A named successor may be dead, or too busy to be master. Whoever wins in its place names none for
+# this long, or the cluster would hardly ever have a master.
+_SUCCESSOR_PAUSE_S = 5.0
 
 
 def validity_s(ttl_s: float, elapsed_s: float) -> float:
@@ -138,6 +141,8 @@ class Mastership:
     _yields_until_s: float = 0.0
     _made_way_epoch: int = 0  # the last mastership that `make_way` has ended
     _stays_until_s: float = 0.0
+    _names_none_until_s: float = 0.0
+    has_running_jobs: bool = False  # whether master jobs rely on the lock
     claim_round: int = 0  # the request that acquired the lock; the claim carries its number
     _round: int = 0
     _started_s: float = 0.0
@@ -192,11 +197,19 @@ class Mastership:
             return [self._contend_after(now, heartbeat.ttl_ms / 1000)]
         return []
 
-    def receive_release(self, now: float) -> list[Effect]:
-        """Try to become master now, because the previous one has released its lock."""
-        if self.phase is ElectionPhase.WAITING and self.eligible and now >= self._yields_until_s:
-            return [self._contend_after(now, 0.0)]
-        return []
+    def receive_release(self, now: float, successor: str = "") -> list[Effect]:
+        """Try to become master now, because the previous one has released its lock.
+
+        If that master has named another node as its `successor`, that node gets a head start.
+        """
+        is_named, wait_s = successor == self.node_id, 0.0
+        if successor and not is_named:
+            self._names_none_until_s, wait_s = now + _SUCCESSOR_PAUSE_S, self.ttl_s / 10
+        if self.phase is not ElectionPhase.WAITING or not self.eligible:
+            return []
+        if is_named:
+            return self.contend(now)
+        return [self._contend_after(now, wait_s)] if now >= self._yields_until_s else []
 
     def contend(self, now: float) -> list[Effect]:
         """Try to become master: request the lock from all servers, with a new token.
@@ -285,35 +298,41 @@ class Mastership:
         """True if this node is master, and its lock has expired or is about to."""
         return self.holding and self._is_expiring(now)  # mutant: step-down
 
-    def hand_over(self, now: float) -> list[Effect]:
+    def hand_over(self, now: float, successor: str = "") -> list[Effect]:
         """Resign as master, and stay out of the election for a while so that another node wins."""
         if not self.holding:
             return []
         self._yields_until_s = now + self.ttl_s
-        return self.resign(now, self.ttl_s)
+        return self.resign(now, self.ttl_s, successor)
 
-    def make_way(self, now: float) -> list[Effect]:
-        """Hand mastership over, because the upgrade needs another node as master.
+    def may_make_way(self, now: float, successor: str = "") -> bool:
+        """True unless this master must stay for now, because a handover has just failed."""
+        return now >= max(self._stays_until_s, self._names_none_until_s if successor else 0.0)
+
+    def make_way(self, now: float, successor: str = "") -> list[Effect]:
+        """Hand mastership over, because the upgrade or a master job needs another node as master.
 
         An example is a master that is next to be upgraded. If no other node took over after the
         last attempt, this node first stays master for the lifetime of one lock. Otherwise the
         cluster would hardly ever have a master to do the other work, and to notify operators.
         """
-        if now < self._stays_until_s:
+        if not self.may_make_way(now, successor):
             return []
         self._made_way_epoch = self.epoch
-        return self.hand_over(now)
+        return self.hand_over(now, successor)
 
-    def resign(self, now: float, wait_s: float) -> list[Effect]:
+    def resign(self, now: float, wait_s: float, successor: str = "") -> list[Effect]:
         """Stop being or becoming master, and try again after `wait_s`.
 
-        The lock is released without waiting for replies.
+        The lock is released without waiting for replies. While master jobs run, it is left to
+        expire instead, which gives them time to end (R72).
         """
         if self.phase is ElectionPhase.WAITING:
             return []
         token, self.token = self.token, ""
         self.phase, self.epoch = ElectionPhase.WAITING, 0
-        effects = self._call_all(ReleaseLock(token))
+        release = self._call_all(ReleaseLock(token, successor))
+        effects = [] if self.has_running_jobs else release  # mutant: R72 release
         if self.eligible:
             effects.append(self._contend_after(now, wait_s))
         return effects

@@ -27,6 +27,7 @@ from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.lease_exclusion import next_exclusion, with_renewed_lease
 from peerupgrade.core.mastership.observers import needs_caretaker
+from peerupgrade.core.mastership.successor import successor_for_jobs
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MasterHeartbeat,
@@ -117,6 +118,7 @@ class Master:
     epoch: int = 0
     fenced: bool = False
     must_hand_over: bool = False  # a rollout is about to take this node down
+    successor: str = ""  # a member with master jobs that this node lacks
     snapshot: Snapshot | None = None
     changes: tuple[MemberChanged, ...] = ()  # received while the store is read
     acknowledged: tuple[FloorAcknowledged, ...] = ()  # received directly; the store lacks them
@@ -164,7 +166,7 @@ class Master:
         have confirmed the write that made this node master.
         """
         self.epoch, self._token, self._durable = epoch, token, durable
-        self.fenced, self.must_hand_over = False, False
+        self.fenced, self.must_hand_over, self.successor = False, False, ""
         self.snapshot, self._pending, self._subscribed = None, None, False
         self.acknowledged, self._refusals = (), 0
         self.hooks.begin()
@@ -545,6 +547,7 @@ class Master:
         now_ms, attendance = self.store_now_ms(now), self.attendance
         if not attendance.is_calling:
             self.must_hand_over = should_hand_over(snapshot, now_ms, liveness)
+            self.successor = successor_for_jobs(snapshot, now_ms, liveness)  # mutant: R72 successor
             slot = slot_request(snapshot, now_ms, self._own_slots, liveness)
             if slot is not None and now >= self._slots_not_before_s:
                 # mutant: R56

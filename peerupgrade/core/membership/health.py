@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from math import inf
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.membership.following import Follower
@@ -121,7 +122,10 @@ class Prober:
             case ProgramChanged(state, detail):
                 return self.program_changed(now, state, detail)
             case ProcessSeen(report):
-                self.membership.process = report
+                before = self.membership.process
+                self.membership.process = replace(report, announced=before.announced)
+                if report.is_closed != before.is_closed:
+                    self.membership.announce()
                 return Follower(self.membership).request_next(now)
 
     # --- probes -----------------------------------------------------------------------------------

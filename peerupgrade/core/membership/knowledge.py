@@ -11,6 +11,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from math import inf
 
+from msgspec.structs import replace
+
 from peerupgrade.core.membership.announcement import (
     NO_ANNOUNCEMENT,
     Announcement,
@@ -359,6 +361,11 @@ class Membership:
         (R53).
         """
         return self.peer_record is not None and self.view is not None and not self.view.verified
+
+    def announce(self) -> None:
+        """Number a change that peers should learn at once, even from a store in quarantine."""
+        self.process = replace(self.process, announced=self.process.announced + 1)
+        self.registration.renew = True  # mutant: R71 quarantine
 
     def suspend(self, state: NodeState, reason: str, rule: str = "") -> list[Effect]:
         """Enter a state in which the program does not serve."""

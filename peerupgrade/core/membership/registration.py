@@ -97,6 +97,7 @@ class Registration:
         registered: Whether the store has this process as a member.
         member_state: Whether the node serves, waits on standby or is out of service.
         admit_again: Whether the node must be admitted again, for example with other versions.
+        has_gone_away: Whether the node was set away after it sent its latest request.
         attached_in: The id of the last verification for which this node sent its saved state.
         confirmed: The id of the latest verification when the store confirmed this registration; -1
             if it has not. The node reports again if the cluster record has another id.
@@ -112,6 +113,7 @@ class Registration:
     registered: bool = False
     member_state: MembershipState = MembershipState.STANDBY
     admit_again: bool = False
+    has_gone_away: bool = False
     attached_in: int = 0
     confirmed: int = -1
     refused_at: RecordMark = NO_MARK
@@ -127,7 +129,12 @@ class Registration:
 
     def request_admission(self) -> None:
         """Make the node ask for admission again, even if a request was refused before."""
-        self.admit_again, self.refused_at = True, NO_MARK
+        self.admit_again, self.refused_at, self.has_gone_away = True, NO_MARK, False
+
+    def go_away(self) -> None:
+        """Take the node out of service, even if it has asked to be admitted with new labels."""
+        self.member_state, self.admit_again, self.has_gone_away = MembershipState.AWAY, False, True
+        self.renew = True  # or a store in quarantine would not be told
 
     def withdraw_admission(self) -> None:
         """Cancel the node's return to service, and make it report again that it is out of service.
@@ -162,8 +169,9 @@ class Registration:
         was_serving = self.member_state is MembershipState.SERVING
         serves = reply.membership is MembershipState.SERVING
         self.registered, self.confirmed = True, record.verification
-        self.member_state = MembershipState.AWAY if in_upgrade else reply.membership  # mutant: R26v
-        self.admit_again = _is_outdated(request, config)
+        is_away = in_upgrade or self.has_gone_away
+        self.member_state = MembershipState.AWAY if is_away else reply.membership  # mutant: R26v
+        self.admit_again = _is_outdated(request, config) and not self.has_gone_away
         # mutant: R32s
         self.refused_at = NO_MARK if serves or self.admit_again else record_mark(reply.view)
         if is_new or not was_serving or not serves:
@@ -190,7 +198,8 @@ class Registration:
             self.confirmed = -1  # the next report or admission confirms the registration
             return False
         self.registered, self.refused_at = True, NO_MARK
-        self.member_state, self.reported = member.membership, Reported.of(member)
+        self.member_state = MembershipState.AWAY if self.has_gone_away else member.membership
+        self.reported = Reported.of(member)
         return True
 
     def report_accepted(self, report: Report, view: View) -> None:
@@ -232,6 +241,7 @@ class Registration:
         `view` is the store's latest reply, and `number` is the sequence number for the request.
         `rng` draws the id of a new cluster.
         """
+        self.has_gone_away = False
         record, saved = view.record, facts.saved.record
         is_here = record is not None and saved is not None and record.generation == saved.generation
         if saved is not None and not is_here and facts.saved.store not in ("", facts.config.store):

@@ -200,6 +200,8 @@ class Session:
         if (address, labels, gossip) == (config.address, config.labels, config.gossip):
             return []
         own.config = replace(config, address=address, labels=labels, gossip=gossip)
+        if labels != config.labels:
+            own.announce()
         registration = own.registration
         # R26: a member that is away is admitted, and so shows the details, when it returns.
         if registration.registered and registration.member_state is not MembershipState.AWAY:
@@ -233,7 +235,7 @@ class Session:
         registration, state = own.registration, own.registration.member_state
         is_standby = registration.registered and state is MembershipState.STANDBY  # mutant: R31l
         if away and (is_standby or state is MembershipState.SERVING):
-            registration.member_state = MembershipState.AWAY
+            registration.go_away()
             return own.suspend(NodeState.AWAY, reason) + self.follower.request_next(now)
         if not away and state is MembershipState.AWAY:
             registration.request_admission()
@@ -409,8 +411,8 @@ class Session:
         own.lease.renew(asked_s)
         serves = reply.membership is MembershipState.SERVING
         effects = [] if serves else self._enter_standby(reply.rule, record)
-        if in_upgrade:
-            effects = own.suspend(NodeState.AWAY, DRAINED)
+        if own.member_state is MembershipState.AWAY:
+            effects = own.suspend(NodeState.AWAY, DRAINED if in_upgrade else own.reason)
         if not is_new:
             return effects
         if own.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 from msgspec import Struct
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import Member, StoppedNode
 from peerupgrade.core.model.record import ClusterRecord
 
@@ -67,7 +68,12 @@ class MasterHeartbeat(Struct, frozen=True):
 
 
 class LockReleased(Struct, frozen=True):
-    """The broadcast that the master has given up its role, so others may compete for it at once."""
+    """The broadcast that the master has given up its role, so others may compete for it at once.
+
+    If it names a `successor`, the other nodes give that one a head start.
+    """
+
+    successor: Annotated[str, levels.ANY] = ""
 
 
 class MemberExcluded(Struct, frozen=True):
@@ -105,7 +111,7 @@ class Subscribed(Struct, frozen=True):
     """The node has subscribed to the store's broadcasts, and may have missed earlier ones."""
 
 
-# On the members' channel, to which only the master subscribes.
+# On the members' channel, to which only the master and nodes with a list of peers subscribe.
 MemberMessage: TypeAlias = MemberChanged | FloorAcknowledged
 Broadcast: TypeAlias = (
     RecordChanged

@@ -10,6 +10,7 @@ The input that reports the result of each effect:
     SetTimer       -> TimerFired            RunProbes  -> Probed
     MeasureChecks  -> ChecksMeasured
     ConvertDocuments -> DocumentsConverted      RunTurnStep -> TurnStepEnded
+    StopMasterJobs -> MasterJobsEnded
     SendPacket, SendToMaster -> none: they may be lost
 """
 
@@ -64,6 +65,7 @@ class Requester(StrEnum):
     MASTERSHIP = "mastership"
     CONVERSION = "conversion"
     GOSSIP = "gossip"
+    PEERS = "peers"
 
 
 class Timer(StrEnum):
@@ -90,6 +92,8 @@ class Timer(StrEnum):
     HEALTHY_AFTER = "healthy_after"
     CHECKS = "checks"
     TURN = "turn"
+    PEERS = "peers"
+    MASTER_JOBS = "master_jobs"
 
 
 class CallStore(Struct, frozen=True):
@@ -166,7 +170,7 @@ class Drain(Struct, frozen=True):
 class WatchMembers(Struct, frozen=True):
     """Subscribe to the channel that announces changes of members, or unsubscribe.
 
-    Only the master needs these messages. `on` is true to subscribe.
+    Only the master and a list of peers need these messages. `on` is true to subscribe.
     """
 
     on: bool
@@ -190,6 +194,17 @@ class StopHooks(Struct, frozen=True):
 
     No result is reported.
     """
+
+
+class RunMasterJobs(Struct, frozen=True):
+    """Start those of the program's master jobs that have not been started since the last stop."""
+
+    epoch: int
+    names: tuple[str, ...]
+
+
+class StopMasterJobs(Struct, frozen=True):
+    """Cancel the master jobs, and report when all of them have ended."""
 
 
 class ConvertDocuments(Struct, frozen=True):
@@ -294,6 +309,8 @@ Effect: TypeAlias = (
     | WatchMembers
     | RunHooks
     | StopHooks
+    | RunMasterJobs
+    | StopMasterJobs
     | ConvertDocuments
     | RunTurnStep
     | StopTurnStep

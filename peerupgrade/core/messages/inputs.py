@@ -103,7 +103,7 @@ class BroadcastReceived(Struct, frozen=True):
 
 
 class MemberMessagesReceived(Struct, frozen=True):
-    """The master has received several messages about members from the store, in this order.
+    """The node has received several messages about members from the store, in this order.
 
     Each reports a changed member, or a member's acknowledgement that the acting version will rise.
     """
@@ -146,6 +146,10 @@ class HooksFailed(Struct, frozen=True):
     job: Job
     epoch: int
     error: str
+
+
+class MasterJobsEnded(Struct, frozen=True):
+    """All master jobs have ended after they were cancelled."""
 
 
 class ObservedLatency(Struct, frozen=True):
@@ -288,6 +292,10 @@ class CallbacksChanged(Struct, frozen=True):
     probing: Probing | None
 
 
+class WatchPeers(Struct, frozen=True):
+    """Keep a list of the node's peers from now on."""
+
+
 class SetAway(Struct, frozen=True):
     """Take the node out of service while its software is replaced, or let it serve again."""
 
@@ -328,6 +336,7 @@ Input: TypeAlias = (
     | PacketReceived
     | HooksDone
     | HooksFailed
+    | MasterJobsEnded
     | DocumentsConverted
     | TurnStepEnded
     | TurnStepWaits
@@ -339,6 +348,7 @@ Input: TypeAlias = (
     | InstalledChanged
     | DetailsChanged
     | CallbacksChanged
+    | WatchPeers
     | SetAway
     | Resign
     | Stop

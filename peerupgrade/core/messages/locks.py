@@ -34,10 +34,11 @@ class ReleaseLock(Struct, frozen=True):
     """Release the master's lock if it holds `token`, and notify the other nodes.
 
     A node does so to give up being or becoming master. `token` is the random value with which it
-    took the lock.
+    took the lock. `successor` is passed on in the notification.
     """
 
     token: str
+    successor: str = ""
 
 
 LockRequest: TypeAlias = AcquireLock | ExtendLock | ReleaseLock

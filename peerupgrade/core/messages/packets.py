@@ -15,11 +15,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.core.model import levels
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 
@@ -49,6 +50,7 @@ class Heartbeat(Struct, frozen=True):
         reported_by: The node that declared it suspect or failed; "" if the state comes from the
             node itself.
         zone, labels: Its configured zone, and as many of its labels as fit.
+        is_closed, announced: The same as in its `ProcessReport`.
     """
 
     id: str
@@ -63,6 +65,8 @@ class Heartbeat(Struct, frozen=True):
     reported_by: str = ""
     zone: str = ""
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
+    is_closed: Annotated[bool, levels.ANY] = False
+    announced: Annotated[int, levels.ANY] = 0
 
 
 def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:

@@ -43,6 +43,14 @@ class SnapshotRead(Struct, frozen=True):
     snapshot: Snapshot
 
 
+class CheckInsRead(Struct, frozen=True):
+    """The store's reply with its clock, and the last check-in of each named member that it has."""
+
+    now_ms: int
+    checked_in_ms: Mapping[str, int]
+    view: View
+
+
 class SeedsFound(Struct, frozen=True):
     """The store's reply with the `host:port` of a few other members, for contacting them directly.
 
@@ -351,6 +359,7 @@ DataReply: TypeAlias = (
 Reply: TypeAlias = (
     View
     | SnapshotRead
+    | CheckInsRead
     | SeedsFound
     | MemberRead
     | Admitted

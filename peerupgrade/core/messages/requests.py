@@ -53,6 +53,12 @@ class ReadSnapshot(Struct, frozen=True):
     calls_roll: bool = False
 
 
+class ReadCheckIns(Struct, frozen=True):
+    """Read when these members last checked in, which costs far less than reading their entries."""
+
+    ids: tuple[str, ...]
+
+
 class ReadMember(Struct, frozen=True):
     """Read the cluster record together with the number of one member's registration.
 
@@ -457,6 +463,7 @@ class Fence(Struct, frozen=True):
 ControlRequest: TypeAlias = (
     ReadRecord
     | ReadSnapshot
+    | ReadCheckIns
     | ReadMember
     | Fence
     | FindSeeds
@@ -690,4 +697,4 @@ ServerRequest: TypeAlias = ControlRequest | DataRequest  # carried out by one se
 Request: TypeAlias = ServerRequest | MoveDocuments
 # An anonymous store checks no receipts for the first kind, and issues none for the second (R62).
 DocumentRequest: TypeAlias = Write | Fetch | Scan | Import | Remove | Convert
-ControlRead: TypeAlias = ReadRecord | ReadSnapshot | ReadMember | FindSeeds
+ControlRead: TypeAlias = ReadRecord | ReadSnapshot | ReadCheckIns | ReadMember | FindSeeds

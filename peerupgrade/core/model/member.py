@@ -74,7 +74,7 @@ class StartupNeed(StrEnum):
 
 
 class ProcessReport(Struct, frozen=True, omit_defaults=True):
-    """What an embedded node has seen of its own process, for the verdict on its release.
+    """What an embedded node has seen of its own process, for the master and for its peers.
 
     Attributes:
         failed, answered: How many of its latest requests have failed, and of how many. Both are 0
@@ -84,6 +84,9 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         may_vanish: Whether the process is expected to end without stopping its node, so that this
             is no crash.
         startup_need: Is set while the application is starting, but may be waiting for the upgrade.
+        is_closed: Whether the program accepts no connections, because it starts or shuts down.
+        announced: How often `is_closed` or the node's labels have changed.
+        jobs: The names of the program's master jobs, sorted.
     """
 
     failed: int = 0
@@ -91,6 +94,9 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     may_vanish: bool = False
     startup_need: StartupNeed | None = None
     has_just_failed: Annotated[bool, levels.ANY] = False
+    is_closed: Annotated[bool, levels.ANY] = False
+    announced: Annotated[int, levels.ANY] = 0
+    jobs: Annotated[tuple[str, ...], levels.ANY] = ()
 
 
 NOTHING_SEEN = ProcessReport()

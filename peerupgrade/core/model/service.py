@@ -141,3 +141,11 @@ def is_drained(member: Member) -> bool:
     """True if work was withdrawn from the member for an upgrade, and not yet given back."""
     # mutant: turn undraining
     return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED
+
+
+def runnable_jobs(member: Member) -> tuple[str, ...]:
+    """Return the master jobs that a member would run if it were master now."""
+    if not member.process.jobs or member.process.is_closed or is_drained(member):
+        return ()
+    serves = member.membership is MembershipState.SERVING and member.operating is not None
+    return member.process.jobs if serves else ()

@@ -13,6 +13,7 @@ from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, has_formed
+from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import (
     blocking_names,
@@ -117,6 +118,8 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     if not snapshot.members or changed.awaits_contraction:
         return True
     known = snapshot.members.get(name)
+    if runnable_jobs(changed) != (runnable_jobs(known) if known is not None else ()):
+        return True
     if snapshot.stopped and changed.is_upgraded_in_place and known is None:
         return True  # the stopped nodes may be expected back now (R70)
     least = record.floor if known is None else known.installed

@@ -16,7 +16,13 @@ from peerupgrade.core.messages.replies import Claimed, Done, Failed, Imported, R
 from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.model.record import ClusterRecord
 
-_Reads: TypeAlias = requests.ReadRecord | requests.ReadSnapshot | requests.Fetch | requests.Scan
+_Reads: TypeAlias = (
+    requests.ReadRecord
+    | requests.ReadSnapshot
+    | requests.ReadCheckIns
+    | requests.Fetch
+    | requests.Scan
+)
 # Requests that are acknowledged only once a replica has them.
 _Promise: TypeAlias = (
     requests.SetHold

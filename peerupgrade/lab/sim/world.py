@@ -172,6 +172,8 @@ class World(Kernel):
                 | effects.Drain()
                 | effects.RunHooks()
                 | effects.StopHooks()
+                | effects.RunMasterJobs()
+                | effects.StopMasterJobs()
                 | effects.ConvertDocuments()
             ):
                 self._in_application(machine, effect)
@@ -205,6 +207,8 @@ class World(Kernel):
         | effects.Drain
         | effects.RunHooks
         | effects.StopHooks
+        | effects.RunMasterJobs
+        | effects.StopMasterJobs
         | effects.ConvertDocuments,
     ) -> None:
         match effect:
@@ -216,6 +220,8 @@ class World(Kernel):
                 self.hooks.begin(machine, effect)
             case effects.StopHooks():
                 pass  # the worst that an application can do is to continue
+            case effects.RunMasterJobs() | effects.StopMasterJobs():
+                raise AssertionError("only the programs in `peers/service.py` have master jobs")
             case effects.ConvertDocuments():
                 self.application.convert(machine, effect)
 

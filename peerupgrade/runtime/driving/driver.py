@@ -36,9 +36,11 @@ from peerupgrade.core.messages.effects import (
     Operate,
     Persist,
     PersistedState,
+    RunMasterJobs,
     SendPacket,
     SendToMaster,
     SetTimer,
+    StopMasterJobs,
     Stopped,
     Timer,
     WatchMembers,
@@ -47,6 +49,7 @@ from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
     Input,
     LockReplied,
+    MasterJobsEnded,
     MemberMessagesReceived,
     PacketReceived,
     Persisted,
@@ -68,6 +71,7 @@ from peerupgrade.runtime.driving.disk_writer import DiskWriter, Writer
 from peerupgrade.runtime.driving.raise_log import RaiseLog
 from peerupgrade.runtime.program.application import Application, ApplicationRunner
 from peerupgrade.runtime.program.guards import Guards
+from peerupgrade.runtime.program.master_jobs import MasterJobRunner
 from peerupgrade.runtime.program.tasks import Kept, Tasks
 
 log = logging.getLogger("peerupgrade")
@@ -134,6 +138,9 @@ class Driver:
         self.runner = ApplicationRunner(
             application, ports.store, self.feed, self.tasks, guards, lease_s=lease_s
         )
+        self._jobs = MasterJobRunner(
+            lambda name: application.master_jobs[name], partial(self.feed, MasterJobsEnded())
+        )
         self._raises = RaiseLog(ports.store, self.spawn)
         self._steps = StepTimes()
         self._measured = application.measured
@@ -171,6 +178,7 @@ class Driver:
     async def close(self) -> None:
         """Cancel the node's timers and tasks, and wait until the tasks have ended."""
         self.stopped.set()
+        self._jobs.stop()
         for timer in self._timers.values():
             timer.cancel()
         await self.tasks.close()
@@ -205,6 +213,7 @@ class Driver:
     def _fail(self, error: BaseException) -> None:
         """Stop the node because of an error."""
         self.failure = error
+        self._jobs.stop()
         if not isinstance(error, PeerUpgradeError):
             log.critical(
                 "The node stops because of an internal error. Please report this bug.",
@@ -227,7 +236,7 @@ class Driver:
     def _make_performers(self) -> Mapping[type[Effect], Callable[[Any], object]]:
         """Map each type of action that the node's decision logic can ask for to its handler.
 
-        Actions that run the application's code are not included.
+        Actions that run the application's callbacks are not included.
         """
         return {
             CallStore: self._begin_store_call,
@@ -235,6 +244,8 @@ class Driver:
             SetTimer: self._set_timer,
             Persist: self._persist,
             WatchMembers: self._watch_members,
+            RunMasterJobs: self._jobs.run,
+            StopMasterJobs: lambda _: self._jobs.stop(),
             SendPacket: self._send_packet,
             SendToMaster: lambda effect: self._ports.store.send_to_master(effect.message),
             Operate: lambda effect: self._emitted.append(_operating_event(effect)),
@@ -347,7 +358,8 @@ class Driver:
     def _subscribe(self, *, members: bool) -> Kept:
         def receive(message: Broadcast) -> None:
             now_s = self._ports.clock.now_s()
-            self._raises.receive(now_s, message)
+            if self._core.master.epoch or not members:  # otherwise only the list of peers listens
+                self._raises.receive(now_s, message)
             if members and isinstance(message, MemberMessage):
                 self._collect(now_s, message)
                 return
@@ -366,7 +378,7 @@ class Driver:
 
         `now_s` is when the message arrived, on the node's clock.
         """
-        if isinstance(message, MemberChanged) and message.member is not None:
+        if self._core.master.epoch and isinstance(message, MemberChanged) and message.member:
             self._steps.member_changed(now_s, message.member)
         if not self._member_messages:
             self._loop.call_soon(self._feed_member_messages)

@@ -43,10 +43,13 @@ class ApplicationStartup:
         is_let_go: Whether the startup holds nothing back, although it has not succeeded yet.
         ends_at_s: When the startup ends without a report, because it has waited for a version.
         has_asked: Whether the application has asked for the version since this was last cleared.
+        keeps_working: Whether it evidently serves, although it has not reported its startup.
+        is_shutting_down: Whether it has announced that it stops accepting connections.
     """
 
     def __init__(self) -> None:
         self.is_expected = self.is_integrated = self.is_let_go = self.has_asked = False
+        self.keeps_working = self.is_shutting_down = False
         self.ends_at_s = inf
         self.need: StartupNeed | None = None
         # A server may start the node before it forks, and report the success in a worker.
@@ -56,7 +59,8 @@ class ApplicationStartup:
         """Expect a startup, whose success no sibling of this process can report."""
         if not self.is_pending:
             self.need, self.ends_at_s = None, inf
-            self.is_integrated = self.is_let_go = False
+            self.is_integrated = self.is_let_go = self.keeps_working = False
+        self.is_shutting_down = False
         self.is_integrated |= is_integrated
         self._inherited = self._has_succeeded
         self.is_expected, self._has_succeeded = True, mmap(-1, 1)
@@ -83,12 +87,18 @@ class ApplicationStartup:
 
     def forget(self) -> None:
         """Expect no startup, because the node has stopped, or the startup is the parent's."""
-        self.is_expected = False
+        self.is_expected = self.is_shutting_down = False
 
     @property
     def is_pending(self) -> bool:
         """True until an expected startup has succeeded."""
         return self.is_expected and not self._has_succeeded[0]
+
+    @property
+    def is_closed(self) -> bool:
+        """True while the application accepts no connections from its peers."""
+        is_starting = self.is_pending if self.is_integrated else self.holds_back
+        return self.is_shutting_down or (is_starting and not self.keeps_working)
 
     @property
     def holds_back(self) -> bool:

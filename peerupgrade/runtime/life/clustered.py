@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from peerupgrade.adapters.posix import IS_POSIX
 from peerupgrade.core.explain.node_status import NodeStatus
@@ -13,17 +13,16 @@ from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.peers.peer import Peer
 from peerupgrade.runtime.collections.types import TYPES_LEVEL
 from peerupgrade.runtime.forks.family import Children
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.mode import NodeProcess
+from peerupgrade.runtime.life.peer_watch import read_peers
 from peerupgrade.runtime.program.gate_state import GateState
 from peerupgrade.runtime.program.switches import switching_to
 from peerupgrade.runtime.resources.connections import Connect
 from peerupgrade.settings import Settings
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.peers import Peer
 
 _T = TypeVar("_T")
 
@@ -61,11 +60,8 @@ class Clustered:
         return process.status()
 
     async def peers(self, process: NodeProcess) -> tuple[Peer, ...]:
-        """Read the peers from the store and from gossip."""
-        from peerupgrade.runtime.life.peer_watch import read_peers
-
-        connected = process.connected()
-        return await connected.inside(read_peers(connected))
+        """Return the list that the node keeps from the store and from gossip."""
+        return await read_peers(process.connected())
 
     def must_wait(self, _process: NodeProcess, _version: Version | None = None) -> bool:
         """Return True, because only the cluster can end a wait."""

@@ -6,7 +6,7 @@ import dataclasses
 import re
 import secrets
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -136,6 +136,13 @@ class Declaration:
         name = self.application.name = _generated_name(self._given_name)
         self.settings = dataclasses.replace(self.settings, name=name)
         self.config = replace(self.config, id=name)
+
+    def update_labels(self, changes: Mapping[str, str | None]) -> None:
+        """Set labels, or remove those whose value is None. The settings check the result."""
+        merged = {**self.settings.labels, **changes}
+        labels = {name: value for name, value in merged.items() if value is not None}
+        self.settings = dataclasses.replace(self.settings, labels=labels)
+        self.config = replace(self.config, labels=self.settings.shown_labels)
 
     @property
     def runs_hooks(self) -> bool:

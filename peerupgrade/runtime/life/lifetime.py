@@ -127,6 +127,8 @@ class Lifetime:
         if self.connected is not None:
             self.connected.conditions.is_stopping |= state is State.STOPPING
             self._publish(self.connected)
+            if state is State.STOPPED:
+                self.connected.waiters.notify()
         return True
 
     # --- start ------------------------------------------------------------------------------------
@@ -268,9 +270,16 @@ class Lifetime:
         """
         if connected := self._running:
             connected.driver.feed(self._declared.callbacks(probing))
+            if self.watch is not None:
+                self.watch.update()
             if self._links:
                 self._links[0].access.read_url = self._declared.role.read_store
             connected.loop.call_soon_threadsafe(self._serve_callbacks, connected)
+
+    def labels_changed(self) -> None:
+        """Announce the labels that the node has now. Any thread may call this."""
+        if connected := self._running:
+            connected.driver.feed(DetailsChanged(labels=self._declared.config.labels))
 
     def hook_registered(self, hook: HookState) -> None:
         """Announce a hook, and log an error if the upgrade has gone on without it."""
@@ -345,6 +354,9 @@ class Lifetime:
         leaves = settings.on_stop == "leave" if leave is None else leave
         stop = Stop(leaves, has_failed, leave is None and is_expected_back(settings))
         try:
+            if self.watch is not None:
+                self.watch.close()
+                await self.watch.wait_for_jobs()
             await self._http.aclose()
             await sign_off(connected, self.guards, settings, stop)
             if self._reaper is not None:
@@ -405,7 +417,8 @@ class Lifetime:
             gate_state = gate_state.ended(masked(f"it has failed ({connected.driver.failure})"))
         elif self.state is State.STOPPED:
             gate_state = gate_state.ended("it has stopped")
-        elif self.state is State.STOPPING:  # running operations may still write
+        elif self.state is State.STOPPING and connected.core.jobs.running is None:
+            # Running operations may still write.
             gate_state = replace(gate_state, is_running=False, reason=STOPPING)
         self.gate_state = gate_state
         if self._declared.startup.holds_back:

@@ -7,21 +7,19 @@ may change the mode of an existing node, so callers look it up at each use.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.peers.peer import Peer
 from peerupgrade.runtime.forks.family import Children
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.program.gate_state import GateState
 from peerupgrade.runtime.resources.connections import Connect
 from peerupgrade.settings import Settings
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.peers import Peer
 
 _T = TypeVar("_T")
 

@@ -4,55 +4,70 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import suppress
 
-from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.core.messages.inputs import WatchPeers
+from peerupgrade.core.peers.peer import Peer
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.life.connected_node import ConnectedNode
-from peerupgrade.runtime.program.peers import Peer, peers_of
+from peerupgrade.runtime.program.peers import PeerUpdate, peer_update
 
-
-def _known(connected: ConnectedNode, report: ClusterReport) -> tuple[Peer, ...] | None:
-    """Return the peers; None if neither the store nor gossip has told this node of any."""
-    peers = peers_of(connected.core.config.id, report, connected.operations().gossip())
-    return peers if peers or report.snapshot is not None else None
+_BURST_S = 0.01  # a start or a raise is several changes in a row, which make one update
 
 
 async def read_peers(connected: ConnectedNode) -> tuple[Peer, ...]:
-    """Return the peers, as `Node.peers` describes. This runs in the node's event loop."""
-    if (peers := _known(connected, await connected.operations().report())) is None:
+    """Return the peers, as `Node.peers` describes."""
+    if _has_read(connected):
+        await asyncio.sleep(0)  # a loop that polls the peers must let the node run
+    else:
+        await connected.inside(_first_read(connected))
+    if (peers := _listed(connected)) is None:
         raise UnavailableError(
             "the peers are unknown, because the store does not answer", hint="try again later"
         )
     return peers
 
 
-async def watch_peers(connected: ConnectedNode) -> AsyncIterator[tuple[Peer, ...]]:
+async def watch_peers(connected: ConnectedNode) -> AsyncIterator[PeerUpdate]:
     """Yield the peers whenever they have changed, until the node stops."""
-    reports, peers = connected.operations().follow(), None
-
-    async def changed(before: tuple[Peer, ...] | None) -> tuple[Peer, ...] | None:
-        while not connected.conditions.is_stopping and connected.operations().live():
-            now = _known(connected, await anext(reports))
-            if now is not None and now != before:
-                return now
-        return None
-
-    async def close() -> None:
-        with suppress(RuntimeError):  # its cancellation is still under way, and will end it
-            await reports.aclose()
-
+    before: tuple[Peer, ...] | None = None
     try:
-        while (
-            connected.loop.is_running()
-            and (peers := await connected.inside(changed(peers))) is not None
-        ):
-            yield peers
+        while connected.loop.is_running():
+            peers = await connected.inside(_changed(connected, before))
+            if peers is None:
+                return
+            if peers != before:
+                yield peer_update(before or (), peers)
+            before = peers
     except asyncio.CancelledError:
         task = asyncio.current_task()
         if task is None or task.cancelling():  # otherwise the node's own event loop has ended
             raise
-    finally:
-        if connected.loop.is_running():
-            closing = asyncio.run_coroutine_threadsafe(close(), connected.loop)
-            await asyncio.wait([asyncio.wrap_future(closing)], timeout=1)
+
+
+async def _changed(
+    connected: ConnectedNode, before: tuple[Peer, ...] | None
+) -> tuple[Peer, ...] | None:
+    """Wait for another list than `before`; return None if the node stops first."""
+
+    def has_ended() -> bool:
+        return connected.conditions.is_stopping or connected.driver.stopped.is_set()
+
+    await _first_read(connected)
+    await connected.waiters.until(lambda: _listed(connected) is not before or has_ended())
+    if before is not None and not has_ended():
+        await asyncio.sleep(_BURST_S)
+    return None if has_ended() else _listed(connected)
+
+
+async def _first_read(connected: ConnectedNode) -> None:
+    if connected.core.peer_list is None:
+        connected.driver.feed(WatchPeers())
+    await connected.waiters.until(lambda: _has_read(connected) or connected.driver.stopped.is_set())
+
+
+def _has_read(connected: ConnectedNode) -> bool:
+    return connected.core.peer_list is not None and connected.core.peer_list.has_read
+
+
+def _listed(connected: ConnectedNode) -> tuple[Peer, ...] | None:
+    return connected.core.peer_list.peers if connected.core.peer_list is not None else None

@@ -186,6 +186,12 @@ class Process:
         if self.lifetime.watch is not None:
             self.lifetime.watch.update()
 
+    async def announce_shutdown(self) -> None:
+        """Do what `Node.announce_shutdown` describes."""
+        lifetime = self.lifetime
+        if lifetime.watch is not None and lifetime.state is State.RUNNING:
+            await lifetime.in_own_loop(lifetime.watch.announce_shutdown())
+
     async def announce_end(self) -> None:
         """Tell the store that the process was asked to end, so that this is no crash."""
         lifetime = self.lifetime

@@ -34,6 +34,7 @@ from peerupgrade.runtime.life.declaration import Declaration
 _log = logging.getLogger("peerupgrade")
 
 _SLOW_LOOK_S, _REPORT_S = 2.0, 1.0
+_CLOSING_S = 0.25  # a store that hangs must not delay a shutdown for long
 _RECOUNT_S = 10.0  # between reports that differ only in their counts; each wakes the master
 _LETS_GO = {
     None: "It holds the acting version back",
@@ -49,7 +50,7 @@ class ProcessWatch:
         self._declared, self._startup = declared, declared.startup
         self._connected, self._membership = connected, connected.core.membership
         self._is_timed = self._is_ending = False
-        self._counted_s = -inf
+        self._counted_s, self._jobs_due_s = -inf, inf
         self._is_starting = connected.core.supervision is not None
         self._membership.process = self._report()  # for the admission
 
@@ -84,17 +85,24 @@ class ProcessWatch:
 
     def _report(self) -> ProcessReport:
         need = self._startup.need if self._startup.holds_back else None
-        if self._membership.config.observes:  # or an older master would judge the release by it
-            return ProcessReport(may_vanish=True, startup_need=need)
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
+        if self._membership.config.observes:  # or an older master would judge the release by it
+            return replace(told, may_vanish=True, startup_need=need)
         failed, answered = self._declared.answers.failures(now_s)
         if failed and told.failed and now_s < self._counted_s + _RECOUNT_S:
             failed, answered = told.failed, told.answered
         else:
             self._counted_s = now_s
-        may_vanish = self._is_ending or servers.is_pool_child()
-        has_just_failed = self._declared.answers.has_just_failed(now_s)
-        return ProcessReport(failed, answered, may_vanish, need, has_just_failed)
+        return replace(
+            told,
+            failed=failed,
+            answered=answered,
+            may_vanish=self._is_ending or servers.is_pool_child(),
+            startup_need=need,
+            has_just_failed=self._declared.answers.has_just_failed(now_s),
+            is_closed=self._startup.is_closed,
+            jobs=tuple(sorted(self._declared.application.master_jobs)),
+        )
 
     # --- a slow startup ---------------------------------------------------------------------------
 
@@ -110,6 +118,7 @@ class ProcessWatch:
             snapshot = await self._snapshot()
             if not startup.holds_back:
                 break
+            startup.keeps_working |= startup.has_asked and not startup.is_integrated
             if snapshot is None or not is_upgrade_due(snapshot) or has_raise_ahead(snapshot):
                 risen_s = now_s()
             elif now_s() < risen_s + SLOW_S / 2:
@@ -165,6 +174,35 @@ class ProcessWatch:
             )
         )
 
+    def close(self) -> None:
+        """Tell the peers that the program accepts no more connections, and end its master jobs."""
+        self._startup.is_shutting_down = True
+        self.update()
+
+    async def announce_shutdown(self) -> None:
+        """Do the same as `close`, and wait for the store and for the jobs."""
+        membership = self._membership
+
+        def is_told() -> bool:
+            reported = membership.registration.reported.process
+            return reported.announced == membership.process.announced or not membership.registered
+
+        self.close()
+        await self._wait_briefly(is_told, _CLOSING_S)
+        await self.wait_for_jobs()
+
+    async def wait_for_jobs(self) -> None:
+        """Wait for the master jobs after `close`. All calls share one `stop_timeout_s`."""
+        connected, now_s = self._connected, self._connected.ports.clock.now_s()
+
+        def have_ended() -> bool:
+            return connected.core.jobs.running is None or connected.driver.stopped.is_set()
+
+        timeout_s = self._declared.effective_settings.stop_timeout_s
+        self._jobs_due_s = min(self._jobs_due_s, now_s + timeout_s)
+        if await finishes_within(connected.waiters.until(have_ended), self._jobs_due_s - now_s):
+            self._jobs_due_s = inf
+
     async def announce_end(self) -> None:
         """Tell the store that the process was asked to end, and may not stop its node first."""
         if self.has_failed:
@@ -186,12 +224,12 @@ class ProcessWatch:
                 self._connected.driver.stopped.set()  # or it would miss its membership, and rejoin
             await self._connected.ports.store.call(replace(leave, has_failed=self.has_failed))
 
-    async def _wait_briefly(self, reached: Callable[[], bool]) -> None:
+    async def _wait_briefly(self, reached: Callable[[], bool], limit_s: float = _REPORT_S) -> None:
         def is_over() -> bool:
             is_down = self._membership.store_failed_s is not None
             return reached() or is_down or self._connected.driver.stopped.is_set()
 
-        await finishes_within(self._connected.waiters.until(is_over), _REPORT_S)
+        await finishes_within(self._connected.waiters.until(is_over), limit_s)
 
 
 def leave_of(membership: Membership) -> Leave | None:

@@ -16,7 +16,7 @@ import logging
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import asynccontextmanager
 from contextvars import copy_context
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -33,6 +33,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import DataRequest, Origin
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
+from peerupgrade.core.peers.peer import Peer
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.life.connected_node import ConnectedNode
@@ -40,9 +41,6 @@ from peerupgrade.runtime.life.mode import NodeProcess
 from peerupgrade.runtime.program.gate_state import GateState
 from peerupgrade.runtime.resources.connections import Connect
 from peerupgrade.settings import DECLARED, VERSION, Settings
-
-if TYPE_CHECKING:
-    from peerupgrade.runtime.program.peers import Peer
 
 _T = TypeVar("_T")
 

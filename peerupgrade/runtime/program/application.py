@@ -54,6 +54,7 @@ from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
 from peerupgrade.runtime.program.hook_callbacks import Hooks
 from peerupgrade.runtime.program.hook_thread import HookThread
+from peerupgrade.runtime.program.master_jobs import MasterJob
 from peerupgrade.runtime.program.switches import SwitchCallbacks
 from peerupgrade.runtime.program.tasks import Kept, Tasks
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
@@ -83,6 +84,7 @@ class Application:
         name: The name of the node.
         switches: The callbacks that run before the node behaves as another version.
         hooks: The functions that the master runs once per upgrade.
+        master_jobs: The coroutine functions that run while the node is master, by name.
         turns: The callbacks for the steps of this node's upgrade, such as install and restart.
         upgrade_checks: The measurements by which an upgrade of this node is judged.
         collections: The collections of shared data, by name.
@@ -102,6 +104,7 @@ class Application:
         self._installed = installed
         self.switches = SwitchCallbacks()
         self.hooks = Hooks(parse)
+        self.master_jobs: dict[str, MasterJob] = {}
         self.turns = TurnCallbacks(installed)
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()

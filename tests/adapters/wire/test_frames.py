@@ -26,6 +26,7 @@ from peerupgrade.adapters.wire.packets import (
     HEARTBEATS_MAX,
     NAME_CHARS_MAX,
     TEXT_CHARS_MAX,
+    packet_from_bytes,
     packet_to_bytes,
 )
 from peerupgrade.core.messages.packets import Ack, Condition, Digest, Ping, Update
@@ -217,7 +218,7 @@ class TestVersions:
         assert (set(_CONDITIONS), set(_MEMBERSHIP_STATES)) == (set(Condition), set(MembershipState))
 
     def test_fields_of_a_newer_release_are_ignored(self):
-        beat = ["a", 1, 2, "1.0", "0", "127.0.0.1:7946", 0, "", 0, "", "", {}, ["new"], 7]
+        beat = ["a", 1, 2, "1.0", "0", "127.0.0.1:7946", 0, "", 0, "", "", {}, False, 0, ["new"], 7]
         digest = ["c0ffee", 12, 3, 2**64 - 1, {"new": b"x"}]
         frame = frame_of(3, "b", digest, 7, "b", [beat], "new", version=2)
         assert Frames("blue").open(frame) == replace(ACK, news=(QUIET,))
@@ -500,5 +501,8 @@ def test_all_fields_travel():
     """A field that is added to a packet is added here, and to the format."""
     assert list(field_names(Ping))[2:] == ["sequence", "target", "address", "news"]
     assert list(field_names(Digest)) == ["generation", "revision", "epoch", "table"]
-    assert len(field_names(QUIET)) == 12
-    assert all(getattr(LOUD, name) != getattr(QUIET, name) for name in field_names(QUIET))
+    assert len(field_names(QUIET)) == 14
+    loud = replace(LOUD, is_closed=True, announced=3)
+    packet = replace(ACK, news=(loud,))
+    assert packet_from_bytes(packet_to_bytes(packet)) == packet
+    assert all(getattr(loud, name) != getattr(QUIET, name) for name in field_names(QUIET))

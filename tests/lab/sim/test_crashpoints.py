@@ -22,6 +22,7 @@ NOT_A_NODES = (
 READS = (
     requests.ReadRecord,
     requests.ReadSnapshot,
+    requests.ReadCheckIns,
     requests.ReadMember,
     requests.FindSeeds,
     requests.Fetch,
@@ -34,6 +35,8 @@ PASSING = (
     effects.CallLock,
     effects.SetTimer,
     effects.WatchMembers,
+    effects.RunMasterJobs,
+    effects.StopMasterJobs,
     effects.StopHooks,
     effects.StopTurnStep,
     effects.Operate,

@@ -37,7 +37,7 @@ from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.registration import Registration
 from peerupgrade.core.membership.switching import OperatingState
-from peerupgrade.core.messages.broadcasts import MasterHeartbeat, MemberChanged
+from peerupgrade.core.messages.broadcasts import LockReleased, MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import PersistedState, RunHooks
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Failed, Refused, View
 from peerupgrade.core.messages.requests import Admit, Attach, Claim, Commit, Init, Report
@@ -192,7 +192,8 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Mastership.node_id, Mastership.servers, Mastership.ttl_s, Mastership.rng,
         Mastership.timers, Mastership.deadline_s, Mastership.quorum_lost_since_s,
         Mastership.master_seen_s, Mastership._yields_until_s, Mastership._round,
-        Mastership.claim_round,
+        Mastership.claim_round, Mastership._names_none_until_s, Master.successor,
+        LockReleased.successor,
         Mastership._started_s, Mastership._votes, Mastership.members, Mastership._stays_until_s,
         Master.timers, Master.quarantine_s, Master.witness, Master._read_at_s,
         Master.attendance, Master._read_due_s, NodeConfig.check_in_s, Admit.check_in_ms,

@@ -1,0 +1,113 @@
+"""Decides when the program's master jobs run: coroutines that work on the master only (R72).
+
+Theory of operation: the jobs must have ended before another node can begin them. A master that
+gives up its role by choice therefore cancels them first, and keeps extending its lock until they
+have ended. It waits in the same way before it is drained or set away. A master that cannot extend
+its lock cancels them shortly before the lock expires, and does not release it while they run.
+
+None of that helps in a process that is frozen, so the jobs get the epoch as a fencing token.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+
+from peerupgrade.core.mastership.election import Mastership
+from peerupgrade.core.membership.knowledge import Membership
+from peerupgrade.core.messages.effects import Effect, RunMasterJobs, StopMasterJobs, Timer
+from peerupgrade.core.messages.inputs import Input, Resign, SetAway
+from peerupgrade.core.model.rollout import TurnState
+
+# The share of the lock's lifetime that is left to the jobs for ending. A larger one would cancel
+# them after a single extension without an answer.
+_ENDING_SHARE = 1 / 6
+
+
+@dataclass(slots=True)
+class MasterJobs:
+    """Starts and cancels the master jobs of one node.
+
+    Attributes:
+        running: The order that has started the jobs; None once all of them have ended.
+    """
+
+    running: RunMasterJobs | None = None
+    _is_cancelled: bool = False
+    _postponed: tuple[Resign | SetAway, ...] = ()
+    _wakes_s: float = inf
+    _verification: int = 0
+    _not_before_s: float = -inf
+
+    def postpone(self, event: Input) -> bool:
+        """Keep a command for `ended` and return True, if it must wait for the jobs."""
+        if self.running is None or not isinstance(event, Resign | SetAway):  # mutant: R72 command
+            return False
+        if self._postponed or event != SetAway(away=False):
+            self._postponed += (event,)
+        return bool(self._postponed)
+
+    def ended(self) -> tuple[Resign | SetAway, ...]:
+        """Note that the jobs have ended, and return the commands that have waited for that."""
+        postponed, self._postponed = self._postponed, ()
+        self.running, self._is_cancelled = None, False
+        return postponed
+
+    def reconcile(
+        self, now: float, membership: Membership, mastership: Mastership, *, is_in_office: bool
+    ) -> list[Effect]:
+        """Start or cancel the jobs.
+
+        `is_in_office` says that this node is the master of a verified store, and is to stay so.
+        """
+        view = membership.view
+        if view is not None and view.verification not in (0, self._verification):
+            self._verification = view.verification
+            # The store may have lost the lock of a master that does not know it yet.
+            if membership.switch.has_operated:  # mutant: R72 lost lock
+                self._not_before_s = now + mastership.ttl_s
+        until_s = _must_end_at_s(membership, mastership)
+        if not is_in_office or self._postponed or now >= until_s or not _gets_work(membership):
+            return self._cancel()
+        if now < self._not_before_s:
+            return self._cancel() + self._wake_at(self._not_before_s, membership)
+        effects = self._wake_at(until_s, membership)
+        wanted = RunMasterJobs(mastership.epoch, membership.process.jobs)
+        if wanted != self.running and not self._is_cancelled:
+            self.running = wanted
+            effects.append(wanted)
+        return effects
+
+    def _cancel(self) -> list[Effect]:
+        if self.running is None or self._is_cancelled:
+            return []
+        self._is_cancelled = True
+        return [StopMasterJobs()]
+
+    def timer_fired(self) -> None:
+        """Let `reconcile` set the timer again, in case it has fired a little early."""
+        self._wakes_s = inf
+
+    def _wake_at(self, at_s: float, membership: Membership) -> list[Effect]:
+        before_s, self._wakes_s = self._wakes_s, at_s
+        return [] if at_s == before_s else [membership.timers.set(Timer.MASTER_JOBS, at_s)]
+
+
+def _must_end_at_s(membership: Membership, mastership: Mastership) -> float:
+    """Return when to cancel the jobs, unless the lock and the lease are extended by then."""
+    lease = membership.lease
+    by_lock_s = mastership.deadline_s - mastership.ttl_s * _ENDING_SHARE  # mutant: R72 early
+    by_lease_s = lease.deadline_s - lease.duration_s * _ENDING_SHARE if lease.duration_s else inf
+    return min(by_lock_s, by_lease_s)
+
+
+def _gets_work(membership: Membership) -> bool:
+    """True if the program serves, and no rollout has drained it or is about to."""
+    if membership.operating is None or membership.process.is_closed:
+        return False
+    record = membership.view.record if membership.view is not None else None
+    turn = record.rollout.turn_of(membership.config.id) if record and record.rollout else None
+    progress = membership.disk.newest.turn_progress
+    if progress is None:
+        return turn is None
+    return progress.state is TurnState.ENDED and (turn is None or turn.id == progress.turn)

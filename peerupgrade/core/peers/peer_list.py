@@ -1,0 +1,219 @@
+"""Keeps the list of peers current, so that the program can read it without a round trip.
+
+Theory of operation: a node has no such list until its program first asks for it. Then the node
+subscribes to the changes of members, as the master does, and reads the store once. It reads all
+members again only if it may have missed a change.
+
+Check-ins are not broadcast. But a member that answers gossip is alive whatever the store says, so
+only the check-ins of the other members are read, and only when one of those could be down by now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from math import inf
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from peerupgrade.core.gossip.roster import is_present
+from peerupgrade.core.liveness.verdicts import Evidence, may_be_down_at_ms
+from peerupgrade.core.liveness.witness import Witness
+from peerupgrade.core.membership.knowledge import Membership
+from peerupgrade.core.messages.broadcasts import (
+    MasterHeartbeat,
+    MemberChanged,
+    MemberMessage,
+    Subscribed,
+)
+from peerupgrade.core.messages.effects import CallStore, Effect, Requester, Timer
+from peerupgrade.core.messages.inputs import (
+    BroadcastReceived,
+    Input,
+    MemberMessagesReceived,
+    StoreReplied,
+    TimerFired,
+)
+from peerupgrade.core.messages.packets import Heartbeat
+from peerupgrade.core.messages.replies import CheckInsRead, Reply, SnapshotRead
+from peerupgrade.core.messages.requests import ReadCheckIns, ReadSnapshot
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.peers.known_members import KnownMembers
+from peerupgrade.core.peers.peer import Peer, peer_by_gossip, peer_of
+
+_Sources: TypeAlias = tuple[Member, Heartbeat | None, bool, bool]  # the arguments of `peer_of`
+
+_PAUSE_S = 1.0  # after a failed read, and between two reads of check-ins
+_CHECK_INS_PER_S = 20_000  # the most that all nodes together read
+
+
+@dataclass(slots=True)
+class PeerList:
+    """One node's list of its peers.
+
+    Attributes:
+        peers: The list, which is replaced only if it has changed. It is None while neither the
+            store nor gossip has told this node of any peer.
+        has_read: Whether the first read of the store has ended, even by failing.
+    """
+
+    membership: Membership
+    witness: Witness
+    peers: tuple[Peer, ...] | None = None
+    has_read: bool = False
+    _known: KnownMembers = field(init=False)
+    _described: dict[str, tuple[_Sources, Peer]] = field(default_factory=dict)
+    _snapshot: Snapshot | None = None  # as it was last read
+    _revision: int = 0  # of the last change of members that was applied
+    _is_stale: bool = True  # whether all members must be read again
+    _pending: ReadSnapshot | ReadCheckIns | None = None
+    _received: list[MemberChanged] = field(default_factory=list)  # while all members are read
+    _has_failed: bool = False
+    _replied_s: float = -inf
+    _offset_ms: int = 0  # of the store's clock from this node's
+    _store_mark: tuple[object, ...] = ()
+    _gossip_mark: tuple[object, ...] = ()
+
+    def __post_init__(self) -> None:
+        self._known = KnownMembers(self.membership.config.id)
+
+    def follow(self, now: float, event: Input) -> list[Effect]:
+        """Update the list after the rest of the node has handled an input."""
+        has_news = self._receive(now, event)
+        view, roster = self.membership.view, self.witness.roster
+        store_mark = (view.identity, view.verified, view.verification) if view else ()
+        if store_mark != self._store_mark:
+            self._store_mark, self._is_stale, has_news = store_mark, True, True
+        gossip_mark = (roster.digest, roster.not_alive, self._store_works)
+        if not has_news and gossip_mark == self._gossip_mark:
+            return []
+        self._gossip_mark = gossip_mark
+        evidence = self._evidence(now)
+        for name in [name for name in self._known.down_ms if name in evidence.answering]:
+            del self._known.down_ms[name]
+        self._describe()
+        return self._read_when_due(now, evidence) if self._pending is None else []
+
+    def _receive(self, now: float, event: Input) -> bool:
+        """Apply an input, and return False if it does not concern the list."""
+        match event:
+            case MemberMessagesReceived(messages):
+                return self._apply(messages)
+            case BroadcastReceived(MemberChanged() as change):
+                return self._apply([change])
+            case BroadcastReceived(Subscribed(), on_members_channel=True):
+                self._is_stale, self._replied_s = True, -inf
+            case BroadcastReceived(MasterHeartbeat(members_revision=revision)):
+                has_missed = revision != self._revision and self._pending is None
+                self._is_stale |= has_missed
+                return has_missed
+            case StoreReplied(Requester.PEERS, reply=reply):
+                self._replied(now, reply)
+            case _:
+                return isinstance(event, TimerFired) and event.timer is Timer.PEERS
+        return True
+
+    def _apply(self, messages: Sequence[MemberMessage]) -> bool:
+        changes = [message for message in messages if isinstance(message, MemberChanged)]
+        if isinstance(self._pending, ReadSnapshot):
+            self._received += changes
+        for change in changes:
+            if change.members_revision <= self._revision:
+                continue
+            self._is_stale |= change.members_revision > self._revision + 1
+            self._revision = change.members_revision
+            if change.member is None:
+                self._known.remove(change.id)
+            else:
+                self._known.put(change.member, self.membership.newest_record)
+        return bool(changes)
+
+    # --- reading the store ------------------------------------------------------------------------
+
+    def _read_when_due(self, now: float, evidence: Evidence) -> list[Effect]:
+        request: ReadSnapshot | ReadCheckIns
+        if self._is_stale:
+            request, due_s = ReadSnapshot(), self._replied_s + _PAUSE_S * self._has_failed
+        else:
+            request = ReadCheckIns(self._silent(evidence))
+            pause_s = max(_PAUSE_S, len(request.ids) * len(self._known.members) / _CHECK_INS_PER_S)
+            due_s = min((self._due_s(name, evidence) for name in request.ids), default=inf)
+            due_s = max(due_s, self._replied_s + pause_s)
+        if now < due_s:
+            return [self.membership.timers.set(Timer.PEERS, due_s)] if due_s < inf else []
+        self._pending, self._is_stale = request, False
+        return [CallStore(Requester.PEERS, request, 0)]
+
+    def _silent(self, evidence: Evidence) -> tuple[str, ...]:
+        """Return the members of which only the store can tell whether they are alive."""
+        return tuple(
+            name
+            for name, member in self._known.members.items()
+            if name not in evidence.answering
+            and (member.membership is not MembershipState.AWAY or name in self._known.forgotten)
+        )
+
+    def _due_s(self, name: str, evidence: Evidence) -> float:
+        """Return when a read of a member's check-in could change the list."""
+        member = self._known.members[name]
+        if name in self._known.down_ms:
+            return self._replied_s + (member.check_in_ms / 1000 or inf)
+        return (may_be_down_at_ms(member, evidence) - self._offset_ms) / 1000
+
+    def _replied(self, now: float, reply: Reply) -> None:
+        request, self._pending = self._pending, None
+        self.has_read, self._replied_s = True, now
+        self._has_failed = not isinstance(reply, SnapshotRead | CheckInsRead)
+        is_first, is_verified = self._snapshot is None, False
+        if isinstance(reply, SnapshotRead):
+            snapshot, is_verified = reply.snapshot, reply.snapshot.verified
+            self._offset_ms = snapshot.now_ms - round(now * 1000)
+            self._known.put_all(snapshot, self._snapshot)
+            self._snapshot, self._revision = snapshot, snapshot.members_revision
+            self._apply(self._received)
+        elif isinstance(reply, CheckInsRead):
+            self._offset_ms, is_verified = reply.now_ms - round(now * 1000), reply.view.verified
+            self._known.put_check_ins(reply.checked_in_ms, reply.now_ms)
+        else:
+            self._is_stale = True
+        self._received = []
+        if self._snapshot is None:
+            return
+        evidence = replace(self._evidence(now), store_works=is_verified)
+        if is_first:  # otherwise a node that has just started would offer the dead for a while
+            evidence = replace(evidence, store_since_ms=0)  # mutant: R71 first
+        names = request.ids if isinstance(request, ReadCheckIns) else self._silent(evidence)
+        self._known.judge(names, replace(self._snapshot, now_ms=self._store_ms(now)), evidence)
+
+    def _store_ms(self, now: float) -> int:
+        return round(now * 1000) + self._offset_ms
+
+    def _evidence(self, now: float) -> Evidence:
+        return self.witness.evidence(now, self._store_ms(now))
+
+    @property
+    def _store_works(self) -> bool:
+        return not self._has_failed and self.membership.store_failed_s is None
+
+    # --- the list ---------------------------------------------------------------------------------
+
+    def _describe(self) -> None:
+        known, heard, store_works = self._known, self.witness.roster.heartbeats, self._store_works
+        before, self._described = self._described, {}
+        for name, member in known.members.items():
+            is_current = store_works and name not in known.forgotten
+            sources = (member, heard.get(name), name in known.down_ms, is_current)
+            last = before.get(name)
+            is_same = last is not None and last[0] == sources
+            self._described[name] = before[name] if is_same else (sources, peer_of(*sources))
+        peers = {name: peer for name, (_, peer) in self._described.items()}
+        if not store_works:
+            for name in heard.keys() - peers.keys() - known.observers - {known.own_name}:
+                if self._snapshot is None or is_present(heard[name]):
+                    peers[name] = peer_by_gossip(heard[name])
+        listed = tuple(peers[name] for name in sort_naturally(peers))
+        if listed != self.peers and (listed or self._snapshot is not None):
+            self.peers = listed

@@ -1,0 +1,122 @@
+"""Runs the program's master jobs. `core/mastership/master_jobs.py` decides when they may run."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, TypeAlias
+
+from peerupgrade.core.messages.effects import RunMasterJobs
+from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.program.calling import call, check_callback
+from peerupgrade.runtime.program.guards import current_operation
+
+MasterJob: TypeAlias = Callable[[int], Awaitable[Any]]
+
+_log = logging.getLogger("peerupgrade")
+
+_PAUSE_S, _PAUSE_S_MAX = 1.0, 30.0  # before a failed job runs again
+_PATIENCE_S = 10.0  # until a job that has not ended is cancelled again
+
+
+def register_job(jobs: dict[str, MasterJob], job: MasterJob) -> None:
+    """Add a job to `jobs` under its function's name, as `Node.while_master` describes."""
+    check_callback("while_master", job)
+    name = getattr(getattr(job, "func", job), "__name__", type(job).__name__)
+    if not _is_usable(job):
+        raise ConfigError(
+            f"the master job {name!r} must be asynchronous, and take the epoch as its argument",
+            hint="define it as in `async def job(epoch: int) -> None`",
+        )
+    if jobs.setdefault(name, job) != job:
+        raise ConfigError(
+            f"the node already has a master job named {name!r}",
+            hint="register each job once, and give the functions different names",
+        )
+
+
+def _is_usable(job: MasterJob) -> bool:
+    try:
+        inspect.signature(job, follow_wrapped=False).bind(0)
+    except TypeError:
+        return False
+    return any(map(inspect.iscoroutinefunction, (job, inspect.unwrap(job), type(job).__call__)))
+
+
+class MasterJobRunner:
+    """Runs each job in a task, repeats it after a failure, and calls `ended` after a stop.
+
+    The tasks are not among the node's own, so a job that refuses to end cannot keep the node from
+    closing.
+    """
+
+    def __init__(self, find: Callable[[str], MasterJob], ended: Callable[[], None]) -> None:
+        self._find, self._ended, self._loop = find, ended, asyncio.get_running_loop()
+        self._wanted: set[str] = set()
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+
+    def run(self, order: RunMasterJobs) -> None:
+        """Start the jobs that have not been started since the last stop."""
+        for name in order.names:
+            if name not in self._wanted:
+                self._wanted.add(name)
+                _log.info("Starting the master job %r with epoch %d.", name, order.epoch)
+                self._start(name, order.epoch, _PAUSE_S)
+
+    def stop(self) -> None:
+        """Cancel the jobs."""
+        if not self._wanted:
+            return
+        self._wanted.clear()
+        for timer in self._timers.values():
+            timer.cancel()
+        for name in self._tasks:
+            _log.info("Cancelling the master job %r.", name)
+            self._cancel(name)
+        if not self._tasks:
+            self._loop.call_soon(self._ended)
+
+    def _start(self, name: str, epoch: int, pause_s: float) -> None:
+        task = self._tasks[name] = self._loop.create_task(self._work(name, epoch), name=name)
+        task.add_done_callback(partial(self._task_ended, name, epoch, pause_s, self._loop.time()))
+
+    async def _work(self, name: str, epoch: int) -> None:
+        await asyncio.sleep(0)  # an eager task would begin while the node handles an input
+        current_operation.set(None)  # that input may have come from a request
+        await call(self._find(name), epoch)
+
+    def _task_ended(
+        self, name: str, epoch: int, pause_s: float, began_s: float, task: asyncio.Task[None]
+    ) -> None:
+        del self._tasks[name]
+        if timer := self._timers.pop(name, None):
+            timer.cancel()
+        error = None if task.cancelled() else task.exception()
+        if name not in self._wanted:
+            if error is not None:
+                _log.error("The master job %r has failed while it ended.", name, exc_info=error)
+            if not self._tasks:
+                self._ended()
+        elif error is not None or task.cancelled():  # some programs cancel all tasks
+            pause_s = _PAUSE_S if self._loop.time() > began_s + _PAUSE_S_MAX else pause_s
+            if error is not None:
+                failed = "The master job %r has failed, and will run again in %.0f s."
+                _log.error(failed, name, pause_s, exc_info=error)
+            again = partial(self._start, name, epoch, min(2 * pause_s, _PAUSE_S_MAX))
+            self._timers[name] = self._loop.call_later(pause_s, again)
+
+    def _cancel(self, name: str) -> None:
+        self._tasks[name].cancel()
+        self._timers[name] = self._loop.call_later(_PATIENCE_S, self._cancel_again, name)
+
+    def _cancel_again(self, name: str) -> None:
+        _log.warning(
+            "The master job %r still runs %.0f s after it was cancelled, so it is cancelled again."
+            " Make sure that it lets asyncio.CancelledError pass.",
+            *(name, _PATIENCE_S),
+        )
+        self._cancel(name)

@@ -1,0 +1,200 @@
+"""A master job runs on one node at a time, and ends before that node gives up its work."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from peerupgrade import ConfigError, Node, Settings
+from peerupgrade.core.rollout.commands import StartTask
+from tests.support.waiting import until
+
+USUAL = {"lock_ttl_s": 3}
+
+
+class Sweeper:
+    """A release whose job notes when it begins, and needs its node in order to end."""
+
+    def __init__(self, ending_s=0.3):
+        self.log, self.epochs, self.ending_s = [], [], ending_s
+
+    def __call__(self, node):
+        node.on_turn("drain")(lambda context: self.log.append(f"drain {node.settings.name}"))
+
+        @node.while_master
+        async def sweep(epoch):
+            self.log.append(f"begin {node.settings.name}")
+            self.epochs.append(epoch)
+            try:
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(self.ending_s)
+                async with node.guard():
+                    self.log.append(f"end {node.settings.name}")
+
+
+def with_jobs(running, *names):
+    def release(node):
+        for name in names:
+
+            async def job(epoch, name=name):
+                running.add(entry := (node.settings.name, name))
+                try:
+                    await asyncio.Event().wait()
+                finally:
+                    running.remove(entry)
+
+            job.__name__ = name
+            node.while_master(job)
+
+    return release
+
+
+ENDINGS = {
+    "stop": lambda node: node.stop(),
+    "leave": lambda node: node.stop(leave=True),
+    "shutdown": lambda node: node.announce_shutdown(),
+    "away": lambda node: node.operations.set_away(True),
+    "resign": lambda node: node.operations.resign(),
+}
+
+
+@pytest.mark.parametrize("how", ENDINGS)
+async def test_a_slow_job_ends_before_the_next_master_begins_it(cluster, how):
+    sweeper = Sweeper(ending_s=8)
+    a, _ = [await cluster.start(name, "1.0", sweeper, **USUAL) for name in "ab"]
+    await cluster.advance(seconds=1)
+    await ENDINGS[how](a)
+    assert how == "resign" or "end a" in sweeper.log
+    await cluster.advance(seconds=9)
+    assert sweeper.log == ["begin a", "end a", "begin b"]
+    assert sweeper.epochs[0] < sweeper.epochs[1]
+
+
+@pytest.mark.parametrize("settings", [USUAL, {"lock_ttl_s": 30, "lease_s": 6}])
+async def test_the_job_ends_before_the_lock_or_the_lease_expires(cluster, settings):
+    sweeper = Sweeper()
+    for name in "ab":
+        await cluster.start(name, "1.0", sweeper, **settings)
+    await cluster.advance(seconds=1)
+    cluster.cut_off("a")
+    await cluster.advance(seconds=40)
+    assert sweeper.log == ["begin a", "end a", "begin b"]
+
+
+async def test_the_only_node_ends_its_job_before_a_rollout_drains_it(cluster):
+    sweeper = Sweeper(ending_s=5)
+    node = await cluster.start("a", "1.0", sweeper, **USUAL)
+    node.on_turn("restart")(lambda context: None)
+    await cluster.advance(seconds=1)
+    await node.operations.run_command(StartTask("restart", "operator"))
+    await cluster.advance(seconds=30)
+    assert sweeper.log == ["begin a", "end a", "drain a", "begin a"]
+
+
+async def test_the_one_node_with_the_job_becomes_master_in_one_election(cluster):
+    for number in range(15):
+        await cluster.start(f"old{number}", "1.0", **USUAL)
+    epoch, sweeper = cluster.store.state.record.epoch, Sweeper()
+    await cluster.start("canary", "2.0", sweeper, **USUAL)
+    await cluster.advance(seconds=1)
+    assert sweeper.epochs == [epoch + 1]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "winner"),
+    [("x", "xy", "new"), ("xy", "x", "old"), ("x", "y", "new"), ("x", "x", "old")],
+)
+async def test_releases_with_different_jobs_agree_on_a_master(cluster, old, new, winner):
+    running = set()
+    await cluster.start("old", "1.0", with_jobs(running, *old), **USUAL)
+    await cluster.start("new", "2.0", with_jobs(running, *new), **USUAL)
+    await cluster.advance(seconds=60)
+    assert running == {(winner, job) for job in {"old": old, "new": new}[winner]}
+    assert cluster.store.state.record.epoch <= 2
+
+
+async def test_a_node_without_the_job_gets_the_role_for_its_migration(cluster):
+    async def fill(context):
+        await asyncio.sleep(20)
+
+    running = set()
+    a = await cluster.start("a", "1.0", with_jobs(running, "x"), **USUAL)
+    await cluster.start("b", "2.0", lambda node: node.migration("2.0")(fill), **USUAL)
+    a.installed_changed("2.0")
+    await a.wait_migrated("2.0", timeout_s=25)
+    await cluster.advance(seconds=1)
+    assert running == {("a", "x")}
+
+
+async def test_the_job_waits_for_the_startup(cluster):
+    running = set()
+    node = await cluster.start("a", "1.0", Node.expect_startup)
+    with_jobs(running, "x")(node)
+    await cluster.advance(seconds=60)
+    assert not running
+    node.startup_done()
+    await cluster.advance(seconds=0.1)
+    assert running
+
+
+@pytest.mark.parametrize("error", [ValueError("broken"), SystemExit(1), asyncio.CancelledError()])
+async def test_a_failed_job_is_logged_and_repeated_until_it_returns(cluster, caplog, error):
+    node, began = await cluster.start("a", "1.0"), []
+
+    @node.while_master
+    async def sweep(epoch):
+        began.append(asyncio.get_running_loop().time())
+        if len(began) < 4:
+            raise error
+
+    await cluster.advance(minutes=5)
+    assert [round(at - began[0]) for at in began] == [0, 1, 3, 7]
+    assert caplog.text.count("The master job 'sweep' has failed") == 3
+
+
+async def test_a_job_that_swallows_its_cancellation_is_named_and_cancelled_again(cluster, caplog):
+    node = await cluster.start("a", "1.0")
+
+    @node.while_master
+    async def sweep(epoch):
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await asyncio.Event().wait()
+
+    await cluster.advance(seconds=1)
+    await node.operations.set_away(True)
+    assert "'sweep' still runs" in caplog.text
+
+
+async def test_a_killed_node_and_an_observer_run_no_job(cluster):
+    running = set()
+    await cluster.start("a", "1.0", with_jobs(running, "x"), **USUAL)
+    await cluster.start("cron", "1.0", with_jobs(running, "x", "y"), observer=True, **USUAL)
+    await cluster.advance(seconds=10)
+    assert running == {("a", "x")}
+    await cluster.crash("a")
+    await cluster.advance(seconds=10)
+    assert not running
+
+
+@pytest.mark.asyncio
+async def test_a_standalone_node_runs_the_job_in_each_start():
+    node, running = Node(Settings(standalone=True, installed="1.0")), set()
+    with_jobs(running, "x")(node)
+    for _ in range(2):
+        async with node:
+            await until(lambda: running)
+        assert not running
+
+
+def test_a_job_that_cannot_run_is_refused():
+    async def without_epoch():
+        pass
+
+    node = Node(Settings(name="a", installed="1.0"))
+    for job in (without_epoch, print):
+        with pytest.raises(ConfigError, match="take the epoch"):
+            node.while_master(job)
+    with pytest.raises(ConfigError, match="already has a master job named 'x'"):
+        with_jobs(set(), "x", "x")(node)
