@@ -64,6 +64,7 @@ class ReleaseProcess:
             value.
         inbox: The broadcasts that wait for delivery to its nodes, each with the number of its
             subscription.
+        may_have_sent: Whether its programs may have called those of the other process.
     """
 
     def __init__(self, release: Installed) -> None:
@@ -86,6 +87,7 @@ class ReleaseProcess:
         and all nodes have in common.
         """
         self.next_at_s: float | None = None
+        self.may_have_sent = False
         self.results: dict[int, tuple[bool, Any]] = {}
         self.inbox: deque[tuple[int, Broadcast]] = deque()
         self._store = store
@@ -97,9 +99,9 @@ class ReleaseProcess:
     def resume(self, now_s: float, order: str, *details: Any) -> None:
         """Send the child process an order, and wait until it has nothing left to do.
 
-        The order is "call" to call a method, "deliver" to pass on a broadcast, or "continue" to let
-        only time pass. `details` are its arguments. `now_s` is the virtual time to which the child
-        sets its clock.
+        The order is "call" to call a method, "deliver" to pass on a broadcast, "listen" to look at
+        its sockets, or "continue" to let only time pass. `details` are its arguments. `now_s` is
+        the virtual time to which the child sets its clock.
         """
         self._connection.send((now_s, self._shared, order, details))
         self._run_until_it_rests()
@@ -118,7 +120,8 @@ class ReleaseProcess:
     def _run_until_it_rests(self) -> None:
         while True:
             match self._receive():
-                case "rests", next_at_s, shared:
+                case "rests", next_at_s, shared, may_have_sent:
+                    self.may_have_sent |= may_have_sent
                     self.next_at_s = next_at_s
                     self._shared.clear()
                     self._shared.update(shared)
@@ -257,7 +260,13 @@ class InstalledCluster:
         waiting = [process for process in processes if process.inbox]
         for process in waiting:
             process.resume(now_s, "deliver", *process.inbox.popleft())
-        if waiting:
+        senders = [process for process in processes if process.may_have_sent]
+        for sender in senders:
+            sender.may_have_sent = False
+            for process in processes:
+                if process is not sender:
+                    process.resume(now_s, "listen")
+        if waiting or senders:
             return
         next_s = [process.next_at_s for process in processes if process.next_at_s is not None]
         at_s = max(now_s, min([*next_s, until_s]))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import os
+import selectors
 import sys
 import traceback
 from collections.abc import Callable, Sequence
@@ -80,6 +81,12 @@ class _Clock(JumpingSelector):
     def __init__(self, rest: Callable[[float | None], float]) -> None:
         super().__init__()
         self._rest = rest
+        self.has_worked = False  # since the test's process last let it look at its sockets
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        ready = super().select(timeout)
+        self.has_worked |= bool(ready)
+        return ready
 
     def rest(self, timeout_s: float | None) -> None:
         self.now_s = self._rest(None if timeout_s is None else self.now_s + timeout_s)
@@ -98,7 +105,8 @@ class _Host:
         self._cluster = Cluster(seed, self._store)
         self._shared: dict[str, Any] = {}
         self._reach: Reach | None = None
-        self._loop = VirtualTimeLoop(_Clock(self._rest))
+        self._clock = _Clock(self._rest)
+        self._loop = VirtualTimeLoop(self._clock)
         self._calls: set[asyncio.Task[None]] = set()
 
     def run(self) -> None:
@@ -112,8 +120,10 @@ class _Host:
         This blocks until the order arrives. `next_at_s` is the virtual time of this process's next
         timer, if it has one. Return the virtual time that came with the order.
         """
-        self._connection.send(("rests", next_at_s, self._shared))
+        may_have_sent = self._clock.has_worked and self._clock.has_sockets
+        self._connection.send(("rests", next_at_s, self._shared, may_have_sent))
         now_s, shared, order, details = self._connection.recv()
+        self._clock.has_worked = order != "listen"
         if shared != self._shared:
             self._shared.clear()
             self._shared.update(shared)

@@ -14,7 +14,7 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.errors import ConfigError, RefusedError
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
 from peerupgrade.runtime.driving.driver import Ports
-from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.settings import Settings
 from peerupgrade.testing.memory import (
     MemoryBus,
@@ -34,6 +34,7 @@ Release: TypeAlias = Callable[[Node], Any]
 
 _OPERATOR = "test"
 _POLL_S = 0.1
+_NEWS_S = 0.05
 _EPOCH_MS = 1_700_000_000_000  # the store's clock when a cluster begins
 
 
@@ -62,6 +63,7 @@ class Cluster:
         self.disks: dict[str, MemoryDisk] = {}
         self._connections: dict[str, MemoryConnection] = {}
         self._exits: dict[str, AsyncExitStack] = {}
+        self._run_by_program: set[str] = set()
         self._started: dict[str, tuple[Release | None, dict[str, Any]]] = {}
         self.patience_s: float | None = PATIENCE_S
         in_memory = self.store if isinstance(self.store, MemoryCluster) else None
@@ -80,6 +82,7 @@ class Cluster:
                 of version numbers, "" means the last of them.
             release: A function or class that gets the node before it starts, and returns your
                 program. It may be an async function, or a context manager that ends with the node.
+                It may also start the node, as an application with `add_node` does.
             settings: Further settings of the node.
 
         Raises:
@@ -98,13 +101,29 @@ class Cluster:
         node = Node(Settings(name=name, installed=installed, **given), connect=self.connect)
         async with AsyncExitStack() as stack:
             program = await stack.enter_async_context(running(release, node)) if release else None
-            await node.start()
+            if node.is_running:
+                self._run_by_program.add(name)
+            else:
+                self._run_by_program.discard(name)
+                await node.start()
             self._exits[name] = stack.pop_all()
         self.nodes[name], self.programs[name] = node, program
         self._started[name] = (release, settings)
         self._connections[name] = self._connections[node.settings.name]  # it may be generated
         await node.wait_operating()
+        await self._let_peers_hear()
         return node
+
+    async def _let_peers_hear(self) -> None:
+        """Give the news of a start or stop time to arrive, if the nodes may call each other.
+
+        Other tests go on at once, so that they can meet a raise that is still under way.
+        """
+        if any(
+            node.settings.labels or internals_of(node).connected.core.peer_list
+            for node in self.nodes.values()
+        ):
+            await self.advance(seconds=_NEWS_S)
 
     async def install(self, name: str, version: str, release: Release | None = None) -> Node:
         """Replace the software of a node: stop it, and start it with another version.
@@ -122,9 +141,13 @@ class Cluster:
         """Stop a node gracefully. It stays a member of the cluster unless `leave` is true."""
         self.programs.pop(name)
         try:
+            await self.nodes[name].announce_shutdown()
+            if leave and name in self._run_by_program:  # its program would let it stay
+                await self.nodes[name].stop(leave=True)
             await self._exits.pop(name, AsyncExitStack()).aclose()
         finally:
             await self.nodes.pop(name).stop(leave=leave)
+        await self._let_peers_hear()
 
     async def crash(self, name: str) -> None:
         """Kill a node, so that it cannot tell the cluster. Its disk remains."""

@@ -94,8 +94,9 @@ def rolling(  # noqa: PLR0913 - all are keywords
 
     Args:
         old: The release before the upgrade, as a function `old(node, shared)` that returns a
-            program. It may be an async function, or a context manager that ends with its node. For
-            a release in an environment of its own, see `Installed`.
+            program. It may be an async function, or a context manager that ends with its node. It
+            may give the node labels with `update_labels`, and open ports for its peers. For a
+            release in an environment of its own, see `Installed`.
         new: The release after the upgrade.
         nodes: The size of the cluster.
         seeds: The number of upgrades to run, each with another order of events.
@@ -274,7 +275,8 @@ class _Upgrade:
         try:
             await self._start(name, version)
         except RefusedError:  # the cluster has risen in the meantime
-            await self.cluster.crash(name)
+            with suppress(KeyError):  # a program that starts its node has ended by itself
+                await self.cluster.crash(name)
             await self._start(name, self._new)
 
     async def _start(self, name: str, version: str) -> None:

@@ -34,6 +34,11 @@ class JumpingSelector(selectors.DefaultSelector):
     threads = 0
     before_jump: tuple[Callable[[], None], ...] = ()
 
+    @property
+    def has_sockets(self) -> bool:
+        """True if the event loop waits for files other than its own."""
+        return len(self.get_map()) > _OWN_FILES
+
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Return the files that are ready. If none is, move the clock to the next timer."""
         ready = super().select(0)
@@ -41,7 +46,7 @@ class JumpingSelector(selectors.DefaultSelector):
             return ready
         if self.threads:
             return super().select(_IO_S)
-        if len(self.get_map()) > _OWN_FILES:
+        if self.has_sockets:
             ready = super().select(timeout if timeout is None else _IO_S)
         if not ready:
             self.rest(timeout)
