@@ -4,12 +4,14 @@ import asyncio
 from collections import Counter
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings, UnavailableError
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.core.messages.replies import Failed
 from tests.support.waiting import WAIT_S, eventually, until
 
 CACHE = Path(__file__).parents[1] / "examples/peers/peer_cache.py"
@@ -190,3 +192,20 @@ async def test_reading_the_list_asks_the_store_only_for_check_ins(cluster, monke
         assert await offered(nodes[1]) == ["a", "c"]
     assert asked["ReadSnapshot"] <= 5  # these are the master's
     assert 0 < asked["ReadCheckIns"] <= 6
+
+
+@pytest.mark.asyncio
+async def test_peers_that_were_only_heard_of_outlast_an_empty_restart(tmp_path):
+    def node(name):
+        common = {"store": store.url, "quarantine_s": 3, "installed": "1.0"}
+        return Node(Settings(name=name, state_dir=str(tmp_path / name), **common))
+
+    store = EmbeddedServer(tmp_path / "store", persistent=False)
+    async with store, node("a") as a, node("b") as b:
+        await until(lambda: "b" in a.operations.gossip().sightings)
+        await store.stop()
+        assert [peer.name for peer in await a.peers()] == ["b"]
+        with patch.object(b.operations.ports.store, "call", return_value=Failed("it is cut off")):
+            await store.start()
+            await until(lambda: a.operations.core.peer_list._snapshot is not None)
+            assert [peer.name for peer in await a.peers()] == ["b"]

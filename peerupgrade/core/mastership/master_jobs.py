@@ -36,8 +36,6 @@ class MasterJobs:
     _is_cancelled: bool = False
     _postponed: tuple[Resign | SetAway, ...] = ()
     _wakes_s: float = inf
-    _verification: int = 0
-    _not_before_s: float = -inf
 
     def postpone(self, event: Input) -> bool:
         """Keep a command for `ended` and return True, if it must wait for the jobs."""
@@ -59,19 +57,15 @@ class MasterJobs:
         """Start or cancel the jobs.
 
         `is_in_office` says that this node is the master of a verified store, and is to stay so.
+        An unverified store may have lost the lock of a master that does not know it yet.
         """
-        view = membership.view
-        if view is not None and view.verification not in (0, self._verification):
-            self._verification = view.verification
-            # The store may have lost the lock of a master that does not know it yet.
-            if membership.switch.has_operated:  # mutant: R72 lost lock
-                self._not_before_s = now + mastership.ttl_s
         until_s = _must_end_at_s(membership, mastership)
         if not is_in_office or self._postponed or now >= until_s or not _gets_work(membership):
             return self._cancel()
-        if now < self._not_before_s:
-            return self._cancel() + self._wake_at(self._not_before_s, membership)
-        effects = self._wake_at(until_s, membership)
+        effects: list[Effect] = []
+        if until_s != self._wakes_s:
+            self._wakes_s = until_s
+            effects.append(membership.timers.set(Timer.MASTER_JOBS, until_s))
         wanted = RunMasterJobs(mastership.epoch, membership.process.jobs)
         if wanted != self.running and not self._is_cancelled:
             self.running = wanted
@@ -87,10 +81,6 @@ class MasterJobs:
     def timer_fired(self) -> None:
         """Let `reconcile` set the timer again, in case it has fired a little early."""
         self._wakes_s = inf
-
-    def _wake_at(self, at_s: float, membership: Membership) -> list[Effect]:
-        before_s, self._wakes_s = self._wakes_s, at_s
-        return [] if at_s == before_s else [membership.timers.set(Timer.MASTER_JOBS, at_s)]
 
 
 def _must_end_at_s(membership: Membership, mastership: Mastership) -> float:

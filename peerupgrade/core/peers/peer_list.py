@@ -210,7 +210,7 @@ class PeerList:
             is_same = last is not None and last[0] == sources
             self._described[name] = before[name] if is_same else (sources, peer_of(*sources))
         peers = {name: peer for name, (_, peer) in self._described.items()}
-        if not store_works:
+        if not store_works or (self._snapshot is not None and not self._snapshot.verified):
             for name in heard.keys() - peers.keys() - known.observers - {known.own_name}:
                 if self._snapshot is None or is_present(heard[name]):
                     peers[name] = peer_by_gossip(heard[name])
