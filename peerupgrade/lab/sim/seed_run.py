@@ -11,6 +11,7 @@ from peerupgrade.core.model.service import is_drained
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.deploys import Deploys
+from peerupgrade.lab.sim.peers.story import PeerStory
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.remedies import current_blockers, help_out
@@ -23,7 +24,7 @@ HEAL_S = 60.0
 _ANONYMOUS_S = 20.0  # up to three raises wait for witnesses (R63)
 _ALONE_S = 8.0  # before operators help
 _HELP_EVERY_S = 4.0
-_DEPLOYS_EVERY = 3  # seeds
+_DEPLOYS_EVERY = 3  # seeds; the seed after each of these has a story of peers instead
 
 
 @dataclass(slots=True)
@@ -92,6 +93,7 @@ def run_seed(
     release = ScenarioRun(draw_scenario(rng), rng, checker.coverage, tracing=tracing)
     deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
     series = Series(child(seed, "series"), checker.coverage, tracing=tracing)
+    peers = PeerStory(child(seed, "peers"), checker.coverage, tracing=tracing)
     outcome = SeedResult(seed)
     try:
         director.play()
@@ -103,6 +105,8 @@ def run_seed(
             deploys.play()
         if not outcome.problem:
             series.play()
+        if not outcome.problem and seed % _DEPLOYS_EVERY == 1:
+            peers.play()
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
@@ -112,8 +116,9 @@ def run_seed(
     outcome.raises = checker.raises
     outcome.fired, outcome.sprung = director.fired, world.sprung
     outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
-    outcome.trace = world.trace + release.world.trace + deploys.world.trace + series.world.trace
-    outcome.story = world.story + release.world.story + deploys.world.story + series.world.story
+    for played in (world, release.world, deploys.world, series.world, peers.world):
+        outcome.trace += played.trace
+        outcome.story += played.story
     states = [store.state for store in (world.store, *world.partitions)]
     state = repr((*states, world.agenda.now_s, world.rng.random()))
     everything = "\n".join([*world.trace, state])

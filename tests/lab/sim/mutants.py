@@ -7,6 +7,18 @@ from tests.lab.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.lab.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R71 closed", "a peer is offered in its startup and its shutdown", "is_alive"),
+    Mutant("R71 gossip", "a shutdown is not noticed while the store is down", "False"),
+    Mutant("R71 ephemeral", "a container is withheld while it registers again", "False"),
+    Mutant("R71 forgotten", "peers vanish when the store restarts empty", "False"),
+    Mutant("R71 revived", "a dead peer returns after an outage of the store", "True"),
+    Mutant("R71 first", "a node that has just started offers dead peers", "evidence"),
+    Mutant("R71 quarantine", "a shutdown is not announced to a restarted store", "False"),
+    Mutant("R72 command", "a master resigns or goes away while its job runs", "True"),
+    Mutant("R72 drain", "a node is drained while its job runs", "True"),
+    Mutant("R72 early", "a job is cancelled only when the lock expires", "mastership.deadline_s"),
+    Mutant("R72 release", "a lock is released while its job is still ending", "release"),
+    Mutant("R72 successor", "a master without the job keeps its role", "''"),
     Mutant("R31 missed", "a raise settles without a node whose upgrade was lost", "False"),
     Mutant("R64 back", "a rollback leaves the broken node for last", "[]"),
     Mutant("R64 slow", "a rollback restarts a node while the last is starting", "0"),

@@ -24,7 +24,7 @@ _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
 _SCENARIOS = (
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
-    *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases"),
+    *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),
 )
 _OF_RUNTIME = ("integrations/test_asgi.py", "integrations/test_aiohttp.py", "runtime")
 _NOT_NEEDED = ("cacheprovider", "schemathesis", "anyio", "valkey")

@@ -178,6 +178,17 @@ INVARIANTS: Mapping[str, str] = {
         "A node that was stopped with default settings and returns within five minutes is locked"
         " out, or a raise waits for a node that is not expected back."
     ),
+    "S59 the list of peers is true": (
+        "A node offers a peer that has announced its shutdown, is still starting or is down, or"
+        " withholds one that serves."
+    ),
+    "S60 a master job runs on one node": (
+        "A master job runs on two nodes of which neither was frozen, outlasts the service of its"
+        " node, or gets an epoch that does not fence the previous master."
+    ),
+    "S61 a master job runs": (
+        "No node runs a master job although one could, or the job keeps a rollout from ending."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

@@ -24,7 +24,6 @@ from peerupgrade.lab.sim.machines.observed import StepBegins, StepRan
 _STEP_S = (0.0, 0.6)
 _RESTART_S = 0.3
 _READS_VERSION = (TurnStep.INSTALL, TurnStep.RESTART)
-_UNKNOWN = 0.2  # probability that a check has no result
 
 
 @dataclass(slots=True)
@@ -35,12 +34,14 @@ class StepRunner:
         ran: The steps that were done, each as its machine, the id of the node's upgrade, the step
             and the attempt number.
         running: The step that each machine runs now.
+        unknown: The probability that the check of an interrupted step has no result.
     """
 
     world: Kernel
     rng: Random
     ran: set[tuple[str, str, TurnStep, int]] = field(default_factory=set)
     running: dict[str, RunTurnStep] = field(default_factory=dict)
+    unknown: float = 0.2
 
     def begin(self, machine: Machine, effect: RunTurnStep) -> None:
         """Begin an upgrade step on a simulated machine, and schedule its end."""
@@ -120,7 +121,7 @@ class StepRunner:
             return StepOutcome.NOT_DONE
         if machine.is_spoiled and order.progress.step in _READS_VERSION:
             return StepOutcome.FAILED
-        if order.progress.step is not TurnStep.INSTALL and self.rng.random() < _UNKNOWN:
+        if order.progress.step is not TurnStep.INSTALL and self.rng.random() < self.unknown:
             return StepOutcome.UNKNOWN
         return StepOutcome.DONE if _key(machine, order) in self.ran else StepOutcome.NOT_DONE
 
