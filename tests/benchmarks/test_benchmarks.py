@@ -59,6 +59,7 @@ SMALL = ["--nodes", "3", "--trials", "2"]
         pytest.param("failover", ["--trials", "1"], marks=pytest.mark.trial),
         ("join", SMALL),
         pytest.param("no_pause", ["--trials", "1"], marks=pytest.mark.trial),
+        pytest.param("peer_list", [*SMALL, "--scale", "0.05"], marks=pytest.mark.trial),
         pytest.param("rest", ["--nodes", "3", "--scale", "0.1"], marks=pytest.mark.trial),
         pytest.param(
             "rollout",
@@ -103,6 +104,7 @@ async def test_a_foreign_store_is_left_clean(tmp_path):
 
 
 MEASURED = {
+    "peer_list": ["change_gossip_3_median_ms", "read_store_3_median_us"],
     "convergence": [
         r"raise_\d+_median_ms",
         r"confirmed_\d+_median_ms",

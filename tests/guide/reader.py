@@ -35,7 +35,7 @@ _SHORTER = {
     "sleep 1\\b": "sleep 0.2",
 }
 # A node that starts slowly says what it waits for. A page cannot show when that happens.
-_EMBEDDING = re.compile(r"python3? (shop|aiohttp_app)\.py")
+_EMBEDDING = re.compile(r"python3? (shop|aiohttp_app|chat)\.py")
 _COMMAND_S = 600  # only a command that hangs takes so long
 _AGAIN_S = 0.3
 _ATTENTION = re.compile("5: (command )?peerupgrade")  # for example `why` while there are blockers
