@@ -14,8 +14,9 @@ import signal
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers.serf import HOW_TO_GET, is_installed, user_events
-from peerupgrade.lab.loadtest.crowd import Crowd, StorePlace, form, store_place
+from peerupgrade.lab.loadtest.crowd import Crowd, form
 from peerupgrade.lab.loadtest.raises import last_mark
+from peerupgrade.lab.loadtest.store import StorePlace, store_place
 
 ABOUT = "convergence --without-store: a raise by gossip only, compared to a user event of Serf"
 LASTS = "about 4 min"

@@ -24,8 +24,9 @@ from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note
 from benchmarks.nodes import ended_file
 from benchmarks.peers import etcd
-from peerupgrade.lab.loadtest.crowd import Crowd, begin, form, store_place
+from peerupgrade.lab.loadtest.crowd import Crowd, begin, form
 from peerupgrade.lab.loadtest.processes import WorkerProcess
+from peerupgrade.lab.loadtest.store import store_place
 
 ABOUT = "failure of the master: time until the next master, and until a raise is complete"
 LASTS = "about 6 min"

@@ -29,7 +29,8 @@ from peerupgrade.core.messages.requests import Commit, Request
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
-from peerupgrade.lab.loadtest.worker import BusFilter, NodeWorker, noted, run_nodes
+from peerupgrade.lab.loadtest.marks import BusFilter, noted
+from peerupgrade.lab.loadtest.worker import NodeWorker, run_nodes
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext

@@ -12,7 +12,8 @@ from itertools import product
 
 from benchmarks.frame import Figures, Goal, Run
 from peerupgrade import Node
-from peerupgrade.lab.loadtest.crowd import PROCESSES, Crowd, form, gathered, store_place
+from peerupgrade.lab.loadtest.crowd import PROCESSES, Crowd, form, gathered
+from peerupgrade.lab.loadtest.store import store_place
 from peerupgrade.lab.loadtest.worker import NodeWorker, run_nodes
 
 ABOUT = "reading the list of peers, and the arrival of a change, with and without gossip"

@@ -16,7 +16,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from benchmarks.peers import end, free_port, next_line
-from peerupgrade.lab.loadtest.crowd import parent_directory
+from peerupgrade.lab.loadtest.store import parent_directory
 from tests.support import programs
 
 _START_S = 30.0

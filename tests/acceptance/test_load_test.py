@@ -17,8 +17,8 @@ from peerupgrade.cli import main
 from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
 from peerupgrade.lab.loadtest import report
-from peerupgrade.lab.loadtest.crowd import StorePlace
 from peerupgrade.lab.loadtest.run import LoadTestResult
+from peerupgrade.lab.loadtest.store import StorePlace
 from tests.support.waiting import wait_until
 
 

@@ -15,7 +15,8 @@ from benchmarks.frame import Benchmark, Goal, Run, benchmarks, percentile
 from benchmarks.gossip import _all_failed, _counts, _our_changes, our_cluster
 from benchmarks.results import chance, compare, keep
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.lab.loadtest.crowd import form, store_place
+from peerupgrade.lab.loadtest.crowd import form
+from peerupgrade.lab.loadtest.store import store_place
 from tests.support import postgres
 
 

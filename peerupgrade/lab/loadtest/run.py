@@ -11,15 +11,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
-from peerupgrade.lab.loadtest.crowd import (
-    ALONE_MAX,
-    StoreFacts,
-    form,
-    gathered,
-    is_in_memory,
-    store_place,
-)
+from peerupgrade.lab.loadtest.crowd import ALONE_MAX, form, gathered
 from peerupgrade.lab.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
+from peerupgrade.lab.loadtest.store import StoreFacts, is_in_memory, store_place
 
 # Called with what is done now, and the completed share of the test.
 Progress: TypeAlias = Callable[[str, float], None]

@@ -1,0 +1,169 @@
+"""Wraps the connections and the disk of a node, to note the time of each event in a raise."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from peerupgrade.adapters.ports import Bus, Disk, Store
+from peerupgrade.adapters.redis.bus import ReadBroadcast, RedisBus
+from peerupgrade.adapters.redis.link import RedisLink
+from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, RecordChanged
+from peerupgrade.core.messages.effects import PersistedState
+from peerupgrade.core.messages.replies import Admitted, Claimed, Done, Failed, Reply
+from peerupgrade.core.messages.requests import Admit, Commit, Report, Request
+from peerupgrade.core.model.versions import Version
+from peerupgrade.lab.loadtest.store import is_in_memory
+from peerupgrade.runtime.driving.disk_writer import DirectWriter
+from peerupgrade.runtime.driving.driver import Ports
+from peerupgrade.runtime.resources.connections import open_ports
+from peerupgrade.settings import Settings
+
+
+class NodeTimes:
+    """The times of events on one node of a load test, on the monotonic clock.
+
+    Attributes:
+        marks: The time of each event in a switch to a new version, such as "received" or
+            "confirmed", by version and event name.
+        claimed_s: When the node last became master.
+        admitted_s: When the node was last admitted.
+        calls: The number of requests to the store, by kind.
+    """
+
+    def __init__(self) -> None:
+        self.marks: defaultdict[str, dict[str, float]] = defaultdict(dict)
+        self.claimed_s = 0.0
+        self.admitted_s = 0.0
+        self.calls: Counter[str] = Counter()
+
+    def mark(self, version: Version | str | None, what: str) -> None:
+        """Record the time of an event in the switch to a version, unless it is already recorded.
+
+        `what` is the name of the event, such as "confirmed".
+        """
+        self.marks[str(version)].setdefault(what, time.monotonic())
+
+
+class NotedStore:
+    """A wrapper for a node's store connection that records the times of important requests."""
+
+    def __init__(self, store: Store, notes: NodeTimes) -> None:
+        self._store, self._notes = store, notes
+        self.history, self.refusal, self.aclose = store.history, store.refusal, store.aclose
+        self.send_to_master = store.send_to_master
+        self.read_notes, self.write_notes = store.read_notes, store.write_notes
+
+    async def call(self, request: Request) -> Reply:
+        """Pass a request to the store and count it; record the time if the load test measures it.
+
+        Times are recorded for admissions, the master's election and decisions, and confirmations of
+        a version.
+        """
+        notes = self._notes
+        notes.calls[type(request).__name__] += 1
+        match request:
+            case Admit(installed=installed):
+                notes.mark(installed, "asked")
+                reply = await self._store.call(request)
+                if isinstance(reply, Admitted):
+                    notes.mark(installed, "admitted")
+                    notes.admitted_s = time.monotonic()
+            case Commit(record=record, kind=kind):
+                notes.mark(record.floor, f"asks for {kind}")
+                reply = await self._store.call(request)
+                if isinstance(reply, Done):
+                    notes.mark(record.floor, f"committed {kind}")
+            case Report(operating=operating):
+                reply = await self._store.call(request)
+                notes.mark(operating, "confirmed")
+            case _:
+                reply = await self._store.call(request)
+                if isinstance(reply, Claimed):
+                    notes.claimed_s = time.monotonic()
+        return reply
+
+
+class BusFilter:
+    """A base for wrappers that see, and may drop, the broadcasts that a node receives."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+
+    @property
+    def failure(self) -> Failed | None:
+        """The current failure of the wrapped subscription to broadcasts, or None."""
+        return self._bus.failure
+
+    @property
+    def failing_s(self) -> float:
+        """The seconds for which the wrapped subscription to broadcasts has been failing."""
+        return self._bus.failing_s
+
+    async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
+        """Subscribe to the store's broadcasts, and send each through `pass_on` to `receive`."""
+        await self._bus.listen(partial(self.pass_on, receive), members=members)
+
+    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
+        """Handle one broadcast; a subclass decides whether to pass it to `receive`."""
+        raise NotImplementedError
+
+
+class NotedBus(BusFilter):
+    """A wrapper for a node's subscription to broadcasts that records when they arrive."""
+
+    def __init__(self, bus: Bus, notes: NodeTimes) -> None:
+        super().__init__(bus)
+        self._notes = notes
+
+    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
+        """Record when a broadcast about the cluster or a member arrived, and pass it on."""
+        if isinstance(message, RecordChanged):
+            record = message.record
+            self._notes.mark(record.acting, "settled" if record.is_settled else "received")
+        elif isinstance(message, MemberChanged) and message.member is not None:
+            self._notes.mark(message.member.installed, f"saw {message.id}")
+        receive(message)
+
+
+class NotedDisk:
+    """A wrapper for a node's disk that records when each acting version was saved."""
+
+    def __init__(self, disk: Disk, notes: NodeTimes) -> None:
+        self._disk, self._notes = disk, notes
+        self.load = disk.load
+
+    def save(self, state: PersistedState) -> None:
+        """Save the node's state, and record when its acting version was first saved."""
+        self._disk.save(state)
+        if state.record is not None:
+            self._notes.mark(state.record.acting, "persisted")
+
+
+NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of the node
+
+
+@asynccontextmanager
+async def noted(
+    settings: Settings, *, read: ReadBroadcast | None = None
+) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
+    """Open a node's store, broadcast and disk connections, wrapped to record event times.
+
+    Yield the wrapped connections and the underlying links to Redis servers. The times are collected
+    in `NOTES`. If `read` is given, it replaces the function that decodes broadcasts.
+    """
+    async with open_ports(settings) as (ports, links):
+        notes = NOTES[settings.name]
+        if read is not None and isinstance(ports.bus, RedisBus):
+            ports.bus.read = read
+        store, disk = NotedStore(ports.store, notes), NotedDisk(ports.disk, notes)
+        # Threads of a process with hundreds of nodes would wait for each other.
+        shares = not settings.gossip and is_in_memory(Path(settings.state_dir))
+        writer = DirectWriter() if shares else ports.writer
+        bus = NotedBus(ports.bus, notes)
+        yield replace(ports, store=store, bus=bus, disk=disk, writer=writer), links
