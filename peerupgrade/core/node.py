@@ -445,8 +445,8 @@ class NodeCore:
                 if not away and self.membership.is_in_upgrade:
                     return []  # a node must not serve before its upgrade has ended (R26)
                 return self.session.set_away(now, away)
-            case Resign():
-                return self.mastership.hand_over(now)
+            case Resign(successor):
+                return self.mastership.hand_over(now, successor)
             case Stop(leave, has_failed, is_expected_back):
                 self.membership.registration.has_failed |= has_failed
                 self.membership.registration.is_expected_back = is_expected_back

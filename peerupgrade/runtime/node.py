@@ -45,7 +45,7 @@ from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.install_endings import note_own_end
-from peerupgrade.runtime.program.master_jobs import MasterJob, register_job
+from peerupgrade.runtime.program.master_jobs import MasterJob
 from peerupgrade.runtime.program.peers import PeerUpdate
 from peerupgrade.runtime.program.switches import OnActing
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
@@ -528,7 +528,7 @@ class Node(OldNode):
         Raises:
             ConfigError: The job is not an `async def` with one argument, or its name is taken.
         """
-        register_job(self._application.master_jobs, job)
+        self._application.master_jobs.register(job)
         self._process.lifetime.registered()
         return job
 

@@ -1,11 +1,18 @@
-"""Makes a test of an upgrade fail if the program names a version that the test never reaches."""
+"""Makes a test of an upgrade fail if the program names a version that the test never reaches.
+
+It also fails with the error of a master job, which a node would only log.
+"""
 
 from __future__ import annotations
 
 from typing import Any
 
 from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import ConflictError, StaleVersionError, SuspendedError, UnavailableError
 from peerupgrade.runtime.node import Node, internals_of
+
+# A program that follows the rules meets these during an upgrade, and repeats the operation.
+ORDINARY = (ConflictError, StaleVersionError, SuspendedError, UnavailableError)
 
 
 class NotReachedError(AssertionError):
@@ -18,10 +25,12 @@ class Reach:
     def __init__(self, newest: str) -> None:
         self._newest = newest
         self._asked: dict[Node, set[str]] = {}
+        self._job_errors: list[BaseException] = []
 
     def watch(self, node: Node) -> None:
         """Note the gates of a node. The program might catch an error from the gate itself."""
         asked = self._asked[node] = set()
+        internals_of(node).application.master_jobs.on_error = self._job_errors.append
 
         def is_active(version: str, **options: Any) -> bool:
             answer = Node.is_active(node, version, **options)
@@ -32,7 +41,10 @@ class Reach:
             node.is_active = is_active  # type: ignore[method-assign]
 
     def check(self) -> None:
-        """Raise `NotReachedError` if a node has named a version above the newest one."""
+        """Raise a job's error, or `NotReachedError` for a version above the newest one."""
+        for error in self._job_errors:
+            if not isinstance(error, ORDINARY):
+                raise error
         for node, asked in self._asked.items():
             if node.settings.has_changes:
                 continue

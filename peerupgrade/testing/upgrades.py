@@ -16,16 +16,12 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.errors import (
     ConfigError,
-    ConflictError,
     RefusedError,
-    StaleVersionError,
-    SuspendedError,
-    UnavailableError,
 )
 from peerupgrade.testing.environments import Installed, InstalledCluster, release_processes
 from peerupgrade.testing.local_cluster import Cluster
 from peerupgrade.testing.programs import of_rolling
-from peerupgrade.testing.reach import NotReachedError, Reach
+from peerupgrade.testing.reach import ORDINARY, NotReachedError, Reach
 from peerupgrade.testing.shrink import shortest_failure
 from peerupgrade.testing.standstill import StandstillError
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
@@ -38,8 +34,6 @@ Operation: TypeAlias = Callable[[Any, dict[str, Any], Random], Awaitable[None]]
 _Settings: TypeAlias = dict[str, dict[str, Any]]  # by version, the old one first
 
 _REPLAYS_MAX = 200
-# A program that follows the rules meets these during an upgrade, and repeats the operation.
-_ORDINARY = (ConflictError, StaleVersionError, SuspendedError, UnavailableError)
 
 
 class _Kind(StrEnum):
@@ -90,6 +84,7 @@ def rolling(  # noqa: PLR0913 - all are keywords
     The function is called with the program of one node, a dictionary that lasts for one seed, and a
     random generator. What it raises is a failure, except for the errors that every program meets
     in an upgrade (`StaleVersionError`, `SuspendedError`, `ConflictError`, `UnavailableError`).
+    The same goes for what a master job raises.
     In the end every node has the new release, and the operation runs once more on each.
 
     Args:
@@ -267,7 +262,7 @@ class _Upgrade:
                 pass
 
     async def _operate(self, name: str, seed: int) -> None:
-        with suppress(*_ORDINARY):
+        with suppress(*ORDINARY):
             await self._operation(self.cluster.programs[name], self._shared, Random(seed))
 
     async def _install(self, name: str, version: str) -> None:

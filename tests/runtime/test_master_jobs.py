@@ -7,6 +7,7 @@ import pytest
 
 from peerupgrade import ConfigError, Node, Settings
 from peerupgrade.core.rollout.commands import StartTask
+from peerupgrade.testing import rolling
 from tests.support.waiting import until
 
 USUAL = {"lock_ttl_s": 3}
@@ -44,7 +45,7 @@ def with_jobs(running, *names):
                 finally:
                     running.remove(entry)
 
-            job.__name__ = name
+            job.__qualname__ = name
             node.while_master(job)
 
     return release
@@ -198,3 +199,17 @@ def test_a_job_that_cannot_run_is_refused():
             node.while_master(job)
     with pytest.raises(ConfigError, match="already has a master job named 'x'"):
         with_jobs(set(), "x", "x")(node)
+
+
+def test_a_job_that_fails_is_found_by_rolling():
+    def new(node, shared):
+        @node.while_master
+        async def sweep(epoch):
+            raise KeyError("a column")
+
+    @rolling(old=lambda node, shared: None, new=new, seeds=1)
+    async def test(program, shared, rng):
+        pass
+
+    with pytest.raises(KeyError, match="a column"):
+        test()

@@ -305,6 +305,8 @@ class SetAway(Struct, frozen=True):
 class Resign(Struct, frozen=True):
     """The command that this node give up the role of master, so that another node takes it."""
 
+    successor: str = ""  # the node that gets a head start, if any
+
 
 class Stop(Struct, frozen=True):
     """The command to stop the node.

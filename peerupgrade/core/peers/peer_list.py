@@ -183,8 +183,11 @@ class PeerList:
         if self._snapshot is None:
             return
         evidence = replace(self._evidence(now), store_works=is_verified)
-        if is_first:  # otherwise a node that has just started would offer the dead for a while
-            evidence = replace(evidence, store_since_ms=0)  # mutant: R71 first
+        # A member that has long been silent gets no benefit of the doubt, although this node's
+        # store connection and its gossip may both be too young to have given it up.
+        if is_first:
+            lost = {name: ms for name, ms in evidence.lost_at_ms.items() if name in evidence.failed}
+            evidence = replace(evidence, store_since_ms=0, lost_at_ms=lost)  # mutant: R71 first
         names = request.ids if isinstance(request, ReadCheckIns) else self._silent(evidence)
         self._known.judge(names, replace(self._snapshot, now_ms=self._store_ms(now)), evidence)
 

@@ -139,7 +139,7 @@ class Driver:
             application, ports.store, self.feed, self.tasks, guards, lease_s=lease_s
         )
         self._jobs = MasterJobRunner(
-            lambda name: application.master_jobs[name], partial(self.feed, MasterJobsEnded())
+            lambda: application.master_jobs, partial(self.feed, MasterJobsEnded())
         )
         self._raises = RaiseLog(ports.store, self.spawn)
         self._steps = StepTimes()

@@ -54,7 +54,7 @@ from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
 from peerupgrade.runtime.program.hook_callbacks import Hooks
 from peerupgrade.runtime.program.hook_thread import HookThread
-from peerupgrade.runtime.program.master_jobs import MasterJob
+from peerupgrade.runtime.program.master_jobs import RegisteredJobs
 from peerupgrade.runtime.program.switches import SwitchCallbacks
 from peerupgrade.runtime.program.tasks import Kept, Tasks
 from peerupgrade.runtime.program.turn_callbacks import TurnCallbacks
@@ -104,7 +104,7 @@ class Application:
         self._installed = installed
         self.switches = SwitchCallbacks()
         self.hooks = Hooks(parse)
-        self.master_jobs: dict[str, MasterJob] = {}
+        self.master_jobs = RegisteredJobs()
         self.turns = TurnCallbacks(installed)
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()

@@ -22,20 +22,27 @@ _PAUSE_S, _PAUSE_S_MAX = 1.0, 30.0  # before a failed job runs again
 _PATIENCE_S = 10.0  # until a job that has not ended is cancelled again
 
 
-def register_job(jobs: dict[str, MasterJob], job: MasterJob) -> None:
-    """Add a job to `jobs` under its function's name, as `Node.while_master` describes."""
-    check_callback("while_master", job)
-    name = getattr(getattr(job, "func", job), "__name__", type(job).__name__)
-    if not _is_usable(job):
-        raise ConfigError(
-            f"the master job {name!r} must be asynchronous, and take the epoch as its argument",
-            hint="define it as in `async def job(epoch: int) -> None`",
-        )
-    if jobs.setdefault(name, job) != job:
-        raise ConfigError(
-            f"the node already has a master job named {name!r}",
-            hint="register each job once, and give the functions different names",
-        )
+class RegisteredJobs(dict[str, MasterJob]):
+    """A program's master jobs by name. A test sets `on_error` to learn of their failures."""
+
+    def __init__(self) -> None:
+        self.on_error: Callable[[BaseException], None] = lambda _error: None
+
+    def register(self, job: MasterJob) -> None:
+        """Add a job under its function's name, as `Node.while_master` describes."""
+        check_callback("while_master", job)
+        name = getattr(getattr(job, "func", job), "__qualname__", type(job).__name__)
+        name = name.rpartition("<locals>.")[2]
+        if not _is_usable(job):
+            raise ConfigError(
+                f"the master job {name!r} must be asynchronous, and take the epoch as its argument",
+                hint="define it as in `async def job(epoch: int) -> None`",
+            )
+        if self.setdefault(name, job) != job:
+            raise ConfigError(
+                f"the node already has a master job named {name!r}",
+                hint="register each job once, and give the functions different names",
+            )
 
 
 def _is_usable(job: MasterJob) -> bool:
@@ -53,8 +60,8 @@ class MasterJobRunner:
     closing.
     """
 
-    def __init__(self, find: Callable[[str], MasterJob], ended: Callable[[], None]) -> None:
-        self._find, self._ended, self._loop = find, ended, asyncio.get_running_loop()
+    def __init__(self, jobs: Callable[[], RegisteredJobs], ended: Callable[[], None]) -> None:
+        self._jobs, self._ended, self._loop = jobs, ended, asyncio.get_running_loop()
         self._wanted: set[str] = set()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -87,7 +94,7 @@ class MasterJobRunner:
     async def _work(self, name: str, epoch: int) -> None:
         await asyncio.sleep(0)  # an eager task would begin while the node handles an input
         current_operation.set(None)  # that input may have come from a request
-        await call(self._find(name), epoch)
+        await call(self._jobs()[name], epoch)
 
     def _task_ended(
         self, name: str, epoch: int, pause_s: float, began_s: float, task: asyncio.Task[None]
@@ -96,6 +103,8 @@ class MasterJobRunner:
         if timer := self._timers.pop(name, None):
             timer.cancel()
         error = None if task.cancelled() else task.exception()
+        if error is not None:
+            self._jobs().on_error(error)
         if name not in self._wanted:
             if error is not None:
                 _log.error("The master job %r has failed while it ended.", name, exc_info=error)

@@ -89,7 +89,14 @@ class PeerStory:
         self.world.restart(newcomer := self._bystanders.pop())
         self._run(STARTUP_S + 1.0)
         self._bystanders.append(newcomer)
-        self._expect(victim, 1.0, is_offered=False)
+        for other in self._bystanders[:-1]:  # as master, its gossip looks for the victim anew
+            self.world.feed(other, inputs.Resign(newcomer.name))
+        for _ in range(12):
+            self._expect(victim, 1.0, is_offered=False)
+            assert newcomer.node is not None
+            newcomer.node.peer_list = None  # its program may ask first at any of these moments
+            self.world.feed(newcomer, inputs.WatchPeers())
+        self._run(_NEWS_S)
         self.world.store.up = False
         self._expect(victim, self._rng.uniform(1.0, 20.0), is_offered=False)
         self._restart_store()
