@@ -167,4 +167,4 @@ def test_limits_decide_the_exit_code(limits, status, monkeypatch, capsys):
     assert main(["load-test", "-o", "json", *limits.split()]) == status
     found = json.loads(capsys.readouterr().out)
     assert (found["median_ms"], found["p99_ms"], found["unmeasured"]) == (100.5, 198, ["commit"])
-    assert ("the master commits the new version", "not measured") in report.stage_rows(result)
+    assert "the master commits" not in f"{[*report.stage_rows(result)]}{report.picture(result)}"

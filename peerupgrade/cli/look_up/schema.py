@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from importlib import import_module
 from typing import Annotated, Any
 
@@ -38,6 +39,8 @@ def schema_of(words: str) -> dict[str, object]:
     """
     commands = {listed.words: listed for group in GROUPS.values() for listed in group}
     known = {name: listed for name, listed in commands.items() if listed.responds or listed.prints}
+    scenarios = "lab.loadtest.results:ScenarioResults"
+    known["load-test scenario"] = replace(known["load-test"], prints=scenarios)
     if words not in known:
         raise NotFoundError(
             f"there is no schema for {words!r}", hint=f"available: {', '.join(sorted(known))}"

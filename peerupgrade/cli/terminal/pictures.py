@@ -30,6 +30,16 @@ def check_picture(path: Path) -> None:
     Raises:
         ConfigError: The file cannot be written, or the library for PNG is missing.
     """
+    check_writable(path)
+    if _is_png(path) and find_spec("resvg_py") is None:
+        raise ConfigError(
+            f"cannot write {path}: PNG needs a further library",
+            hint="pip install resvg-py font-roboto==0.0.1, or name the file .svg",
+        )
+
+
+def check_writable(path: Path) -> None:
+    """Raise `ConfigError` if a file could not be written."""
     if path.is_dir():
         raise ConfigError(f"cannot write {path}: it is a directory", hint="add the name of a file")
     if not path.absolute().parent.is_dir():
@@ -38,11 +48,6 @@ def check_picture(path: Path) -> None:
         )
     if not os.access(path if path.exists() else path.absolute().parent, os.W_OK):
         raise ConfigError(f"cannot write {path}: permission denied", hint="choose another place")
-    if _is_png(path) and find_spec("resvg_py") is None:
-        raise ConfigError(
-            f"cannot write {path}: PNG needs a further library",
-            hint="pip install resvg-py font-roboto==0.0.1, or name the file .svg",
-        )
 
 
 def write_picture(path: Path, picture: str) -> None:
@@ -51,14 +56,18 @@ def write_picture(path: Path, picture: str) -> None:
     Raises:
         DiskError: The file cannot be written.
     """
-    content = _to_png(picture) if _is_png(path) else picture.encode()
+    write_file(path, _to_png(picture) if _is_png(path) else picture.encode(), "picture")
+
+
+def write_file(path: Path, content: bytes, what: str) -> None:
+    """Write a file and say where it is, or raise `DiskError`. `what` names it, as in "report"."""
     try:
         path.write_bytes(content)
     except OSError as error:
         raise DiskError(
             f"cannot write {path}: {error.strerror}", hint="choose another place"
         ) from error
-    print_message(f"the picture is in {path}")
+    print_message(f"the {what} is in {path}")
 
 
 async def save_picture(path: Path | None, draw: Callable[[], Awaitable[str]]) -> None:

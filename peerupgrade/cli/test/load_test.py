@@ -3,24 +3,24 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from peerupgrade.base.reading.texts import items
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import Output, flag
-from peerupgrade.cli.terminal.interruption import run_until_signal
 from peerupgrade.cli.terminal.pictures import check_picture, write_picture
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
-from peerupgrade.errors import ExitCode, UnavailableError
+from peerupgrade.errors import ConfigError, ExitCode
 
 if TYPE_CHECKING:
     from peerupgrade.lab.loadtest.run import LoadTestResult
 
 _NODES = Number(gte=2, lte=20_000)
-_LIMIT = Number(gt=0)
 _VERSIONS = Number(gte=1, lte=1000)
 _PROCESSES = Number(gte=1, lte=256)
 
@@ -29,6 +29,15 @@ _PROCESSES = Number(gte=1, lte=256)
 def load_test(  # noqa: PLR0913
     *,
     nodes: Annotated[int, Parameter(validator=_NODES, help="Number of nodes.")] = 100,
+    scenario: Annotated[
+        list[str] | None,
+        Parameter(
+            help="What happens around the last upgrade: steady, master-last, master-killed,"
+            " lost-broadcast, slow-nodes, churn, or all. Can be repeated.",
+            show_default="none",
+            negative=(),
+        ),
+    ] = None,
     store: Annotated[
         str,
         Parameter(
@@ -44,7 +53,7 @@ def load_test(  # noqa: PLR0913
         int | None,
         Parameter(
             validator=_PROCESSES,
-            help="Processes that share the nodes.",
+            help="Processes that share the nodes, on each host.",
             show_default="one per core",
         ),
     ] = None,
@@ -55,42 +64,149 @@ def load_test(  # noqa: PLR0913
             show_default="none",
         ),
     ] = None,
-    max_median_ms: Annotated[
-        float | None,
+    config: Annotated[
+        Path | None,
         Parameter(
-            validator=_LIMIT, help="Limit for the median time of a switch.", show_default="none"
+            help="TOML file of your nodes, for their store, lock servers and leases.",
+            show_default="none",
+        ),
+    ] = None,
+    hosts: Annotated[
+        list[str] | None,
+        Parameter(
+            help="Machines for the nodes, separated by commas.",
+            show_default="this machine",
+            negative=(),
+        ),
+    ] = None,
+    launcher: Annotated[
+        str,
+        Parameter(
+            help="Command that runs a program on {host}, and passes its input on.",
+            show_default="ssh",
+        ),
+    ] = "",
+    python: Annotated[
+        str,
+        Parameter(
+            help="Interpreter that has peerupgrade on the hosts.",
+            show_default="the same path as here",
+        ),
+    ] = "",
+    report: Annotated[
+        Path | None, Parameter(help="File for a report in HTML.", show_default="none")
+    ] = None,
+    baseline: Annotated[
+        Path | None,
+        Parameter(
+            help="JSON of an earlier run with scenarios, to compare with.", show_default="none"
+        ),
+    ] = None,
+    fail_if_slower: Annotated[
+        bool, flag("Fail if a time is worse than the baseline, beyond the noise.")
+    ] = False,
+    max_median_ms: Annotated[
+        list[str] | None,
+        Parameter(
+            help="Limit for the median time of a switch: MS for each scenario, or SCENARIO=MS."
+            " Can be repeated.",
+            show_default="none",
+            negative=(),
         ),
     ] = None,
     max_p99_ms: Annotated[
-        float | None,
-        Parameter(validator=_LIMIT, help="Limit for its 99th percentile.", show_default="none"),
+        list[str] | None,
+        Parameter(help="The same for its 99th percentile.", show_default="none", negative=()),
     ] = None,
     output: Output = "table",
     json: Annotated[bool, flag("Same as --output json.")] = False,
 ) -> int:
-    """Measure how fast many nodes switch to a new version with a store.
+    """Measure how fast many nodes switch to a new version, also when things go wrong.
 
-    The nodes are real, and run in a few processes on this machine. They form a cluster of their
-    own, with a new name, and leave nothing in the store. For comparison, minimal nodes acknowledge
-    and switch the version without any safety checks. Exit code: 0, or 5 if a limit is exceeded.
+    The nodes are real. They form a cluster of their own, with a new name, and leave nothing in the
+    store. With --scenario, they gossip and meet faults, and every node is measured and checked.
+    --config, --hosts, --report and --baseline imply the scenario steady. Without any of these, the
+    nodes do not gossip, and the stages of a faultless switch are shown. Exit code: 0, or 5 if a
+    check fails or a limit is exceeded.
 
     Examples:
-        peerupgrade load-test --nodes 500
+        peerupgrade load-test --scenario all --report convergence.html
+        peerupgrade load-test --nodes 300 --config peerupgrade.toml --hosts a,b,c
         peerupgrade load-test --max-median-ms 200 --max-p99-ms 500 -o json
         peerupgrade load-test --store redis://10.0.0.5 --picture raise.svg
     """
+    processes, as_json = processes or os.cpu_count() or 1, json or output == "json"
+    host_names = [name for word in hosts or () for name in items(word)]
+    if (hosts or launcher or python) and not host_names:
+        raise ConfigError("no host is named", hint="give them as in --hosts a,b,c")
+    if not (scenario or config or hosts or report or baseline or fail_if_slower):
+        limits = [_limits(words, ()).get("") for words in (max_median_ms, max_p99_ms)]
+        return _test_stages((store, nodes, versions, processes), limits, picture, as_json=as_json)
+    if picture is not None:
+        raise ConfigError("scenarios have no --picture", hint="use --report FILE.html")
+
+    from peerupgrade.cli.test import load_scenarios
+    from peerupgrade.lab.loadtest.hosts import THIS_MACHINE, hosts_of
+    from peerupgrade.lab.loadtest.scenario_run import Plan
+
+    names = load_scenarios.scenario_names([name for word in scenario or () for name in items(word)])
+    machines = hosts_of(host_names, launcher, python) or [THIS_MACHINE]
+    settings = load_scenarios.node_settings(config, store)
+    medians_ms, p99s_ms = _limits(max_median_ms, names), _limits(max_p99_ms, names)
+    return load_scenarios.run(
+        Plan(names, nodes, versions, processes, machines, settings),
+        load_scenarios.Reporting(medians_ms, p99s_ms, baseline, fail_if_slower, report, as_json),
+    )
+
+
+def _limits(words: Sequence[str] | None, scenarios: Sequence[str]) -> dict[str, float]:
+    """Return the limits of one option by scenario. The key "" is for all other scenarios."""
+    limits = {}
+    for word in words or ():
+        name, _, number = word.rpartition("=")
+        try:
+            limits[name] = float(number)
+        except ValueError:
+            limits[name] = 0.0
+        if not limits[name] > 0:
+            raise ConfigError(
+                f"the limit {word!r} is not a positive number of milliseconds",
+                hint="write it as in 500 or master-killed=5000",
+            )
+        if name and name not in scenarios:
+            raise ConfigError(
+                f"the limit {word!r} names no scenario of this run", hint="see --scenario"
+            )
+    return limits
+
+
+def _test_stages(
+    size: tuple[str, int, int, int],
+    limits: Sequence[float | None],
+    picture: Path | None,
+    *,
+    as_json: bool,
+) -> int:
+    """Run the test without scenarios. `size` has the first arguments of `run_load_test`."""
     from peerupgrade.lab.loadtest import report
+
+    def show(result: LoadTestResult) -> LoadTestResult:
+        if as_json:
+            print_value(result)
+        else:
+            print_table(("STAGE", "MEDIAN"), report.stage_rows(result))
+            print("", *report.findings(result), sep="\n")
+        return result
 
     if picture is not None:
         check_picture(picture)
-    result = _run_with_progress(store, nodes, versions, processes or os.cpu_count() or 1)
-    result = result.judged(max_median_ms, max_p99_ms)
-    if json or output == "json":
-        print_value(result)
-    else:
-        print_table(("STAGE", "MEDIAN"), report.stage_rows(result))
-        print()
-        print("\n".join(report.findings(result)))
+    so_far: list[LoadTestResult] = []
+    try:
+        result = show(_run_with_progress(size, so_far, as_json).judged(*limits))
+    except KeyboardInterrupt:
+        if so_far:
+            show(so_far[0].judged(*limits))
+        raise
     if picture is not None:
         write_picture(picture, report.picture(result))
     for sentence in result.exceeded:
@@ -98,25 +214,13 @@ def load_test(  # noqa: PLR0913
     return ExitCode.NOT_SETTLED if result.exceeded else ExitCode.OK
 
 
-def _run_with_progress(store: str, nodes: int, versions: int, processes: int) -> LoadTestResult:
-    from rich.console import Console
-    from rich.progress import Progress, SpinnerColumn, TimeElapsedColumn
-
+def _run_with_progress(
+    size: tuple[str, int, int, int], so_far: list[LoadTestResult], as_json: bool
+) -> LoadTestResult:
+    from peerupgrade.cli.test.load_progress import run_with_progress
     from peerupgrade.lab.loadtest.run import run_load_test
 
-    console = Console(stderr=True)
-    columns = (SpinnerColumn(), *Progress.get_default_columns()[:2], TimeElapsedColumn())
-    with Progress(
-        *columns, console=console, transient=True, disable=not console.is_terminal
-    ) as shown:
-        task = shown.add_task("connecting", total=1.0)
-
-        def progress(doing: str, share: float) -> None:
-            shown.update(task, description=doing, completed=share)
-
-        try:
-            return run_until_signal(run_load_test(store, nodes, versions, processes, progress))
-        except RuntimeError as error:
-            raise UnavailableError(
-                f"the load test has failed: {error}", hint="try fewer nodes, or more processes"
-            ) from error
+    # Existing scripts may read both streams as JSON.
+    return run_with_progress(
+        lambda progress: run_load_test(*size, progress, so_far=so_far), in_pipes=not as_json
+    )

@@ -3,20 +3,32 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import count
+from math import inf
 from typing import Any
 
-from peerupgrade.lab.loadtest.processes import WorkerProcess, ask_all, shared, workers
+from peerupgrade.errors import UnavailableError
+from peerupgrade.lab.loadtest.processes import Marks, WorkerProcess, ask_all, shared, workers
 from peerupgrade.lab.loadtest.store import StorePlace
 
 ALONE_MAX = 20  # up to this size, each node has its own process
 PROCESSES = 2
-_FORMED_S, _FORMED_EACH_S = 60.0, 0.1
+_FORMED_S, _FORMED_EACH_S, _GOSSIPING_EACH_S = 60.0, 0.1, 1.0
 _POLL_S = 0.1
+_RAISE_S = 15.0
 _POLLS_PER_CHECK = 10
+
+
+def quiet_s(nodes: int) -> float:
+    """Return for how many seconds a load test sends no queries to nodes that are switching.
+
+    Queries would take processor time from the switch to the new version, which is being measured.
+    """
+    return 0.2 + nodes / 2_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,12 +36,66 @@ class Crowd:
     """The nodes of a load test, and the worker processes in which they run.
 
     The last node in `names` is upgraded last, which makes all nodes switch to the new version. The
-    test measures how long that switch takes.
+    test measures how long that switch takes. `formed_with` has the arguments of `begin` with which
+    the cluster was formed.
     """
 
     names: Sequence[str]
     workers: Sequence[WorkerProcess]
     place: StorePlace
+    formed_with: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def gossips(self) -> bool:
+        """True if the nodes gossip."""
+        return bool(self.formed_with.get("whole"))
+
+    @property
+    def quiet_s(self) -> float:
+        """The result of `quiet_s` for this cluster."""
+        return quiet_s(len(self.names))
+
+    @property
+    def patience_s(self) -> float:
+        """How long a raise may take, which allows for two elections and for a lease to end."""
+        waits_s = 2 * self.formed_with.get("lock_ttl_s", 0) + self.formed_with.get("lease_s", 0)
+        return float(_RAISE_S + waits_s + _FORMED_EACH_S * len(self.names))
+
+    @property
+    def clock_error_s(self) -> float:
+        """The most by which the time of a mark can be wrong."""
+        return max(worker.error_s for worker in self.workers)
+
+    def worker_of(self, name: str) -> WorkerProcess:
+        """Return the process of a node."""
+        return next(worker for worker in self.workers if name in worker.names)
+
+    async def lead(self, name: str) -> None:
+        """Make a node the master."""
+
+        async def leads() -> bool:
+            return any(await self.ask("lead", name=name))
+
+        await self.until(leads, f"let {name} be master")
+
+    async def gossip_agrees(self) -> None:
+        """Wait until all nodes know each other by gossip, and have the same news of each other."""
+        known: dict[str, list[int]] = {}
+
+        async def agrees() -> bool:
+            for share in await self.ask("rosters"):
+                known.update(share)
+            rosters = {(size, digest) for size, digest in known.values()}
+            return len(rosters) == 1 and rosters.pop()[0] >= len(self.names)
+
+        if self.gossips and not await self.reaches(agrees, 2 * self.patience_s):
+            name = min(known, key=known.__getitem__)
+            raise UnavailableError(
+                f"gossip has not settled: {name} on {self.worker_of(name).host} reaches"
+                f" {known[name][0]} of {len(self.names)} nodes",
+                hint="let the hosts reach each other on all UDP and TCP ports; if they do, or if"
+                " there is only one, it is overloaded, so use fewer nodes or more hosts",
+            )
 
     async def ask(self, do: str, **what: Any) -> list[Any]:
         """Call the method named `do` in all worker processes, and return their results.
@@ -70,15 +136,14 @@ class Crowd:
 
         await self.until(reached, f"know that {version} is complete")
 
-    async def marks(self, version: str) -> dict[str, dict[str, float]]:
+    async def marks(self, version: str) -> Marks:
         """Return each node's event times for the switch to a version, by node and event name.
 
         An event is a stage of the switch, such as "received" or "confirmed". The times are seconds
-        on the monotonic clock.
+        on the monotonic clock of this process.
         """
-        return {
-            k: v for share in await self.ask("marks", version=version) for k, v in share.items()
-        }
+        shares = zip(self.workers, await self.ask("marks", version=version), strict=True)
+        return {k: v for worker, share in shares for k, v in worker.on_own_clock(share).items()}
 
     async def until(self, reached: Callable[[], Awaitable[bool]], what: str) -> None:
         """Poll until `reached()` is true; `what` describes that condition in the error.
@@ -88,12 +153,18 @@ class Crowd:
             RuntimeError: It took too long.
         """
         async with self.limit(what):
-            for number in count(1):
-                if await reached():
-                    return
-                await asyncio.sleep(_POLL_S)
-                if number % _POLLS_PER_CHECK == 0:
-                    await self.ask("check")
+            await self.reaches(reached, inf)
+
+    async def reaches(self, reached: Callable[[], Awaitable[bool]], within_s: float) -> bool:
+        """Poll until `reached()` is true, or return False after `within_s`."""
+        end_s, polls = time.monotonic() + within_s, count(1)
+        while not await reached():
+            if time.monotonic() > end_s:
+                return False
+            await asyncio.sleep(_POLL_S)
+            if next(polls) % _POLLS_PER_CHECK == 0:
+                await self.ask("check")
+        return True
 
     @asynccontextmanager
     async def limit(self, what: str) -> AsyncIterator[None]:
@@ -101,8 +172,9 @@ class Crowd:
 
         `what` completes the message "not all of N nodes ... in time".
         """
+        each_s = _GOSSIPING_EACH_S if self.gossips else _FORMED_EACH_S
         try:
-            async with asyncio.timeout(_FORMED_S + _FORMED_EACH_S * len(self.names)):
+            async with asyncio.timeout(_FORMED_S + each_s * len(self.names)):
                 yield
         except TimeoutError:
             raise RuntimeError(f"not all of {len(self.names)} nodes {what} in time") from None
@@ -138,11 +210,14 @@ async def begin(
     crowd: Crowd, worker: WorkerProcess, names: Sequence[str], cluster: str, **settings: Any
 ) -> None:
     """Create and start the named nodes in one worker process of a load test."""
+    home = crowd.place.home  # on another host, the worker removes the directory itself
     asked = {
         "installed": "1.0",
         "whole": False,
         "at_once": False,
-        "home": str(crowd.place.home / cluster),
+        "home": str(
+            home.with_name(f"peerupgrade-{cluster}") if worker.host.name else home / cluster
+        ),
     }
     asked |= {"store": crowd.place.url, "cluster": cluster, **settings}
     await worker.ask("make", names=list(names), **asked)
@@ -155,6 +230,7 @@ async def form(crowd: Crowd, **settings: Any) -> str:
     """
     cluster = crowd.place.new_cluster()
     settings["bootstrap_expect"] = len(crowd.names)
+    crowd.formed_with.update(settings, cluster=cluster)
     async with crowd.limit("were admitted"):
         await asyncio.gather(
             *(begin(crowd, worker, worker.names, cluster, **settings) for worker in crowd.workers)

@@ -13,7 +13,12 @@ from pathlib import Path
 from peerupgrade.adapters.ports import Bus, Disk, Store
 from peerupgrade.adapters.redis.bus import ReadBroadcast, RedisBus
 from peerupgrade.adapters.redis.link import RedisLink
-from peerupgrade.core.messages.broadcasts import Broadcast, MemberChanged, RecordChanged
+from peerupgrade.core.messages.broadcasts import (
+    Broadcast,
+    FloorAcknowledged,
+    MemberChanged,
+    RecordChanged,
+)
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Admitted, Claimed, Done, Failed, Reply
 from peerupgrade.core.messages.requests import Admit, Commit, Report, Request
@@ -50,14 +55,25 @@ class NodeTimes:
         self.marks[str(version)].setdefault(what, time.monotonic())
 
 
-class NotedStore:
+class StoreFilter:
+    """A base for wrappers of a node's store connection, which add the method `call`."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.history, self.refusal, self.aclose = store.history, store.refusal, store.aclose
+        self.read_notes, self.write_notes = store.read_notes, store.write_notes
+
+    def send_to_master(self, message: FloorAcknowledged) -> None:
+        """Pass an acknowledgement on."""
+        self._store.send_to_master(message)
+
+
+class NotedStore(StoreFilter):
     """A wrapper for a node's store connection that records the times of important requests."""
 
     def __init__(self, store: Store, notes: NodeTimes) -> None:
-        self._store, self._notes = store, notes
-        self.history, self.refusal, self.aclose = store.history, store.refusal, store.aclose
-        self.send_to_master = store.send_to_master
-        self.read_notes, self.write_notes = store.read_notes, store.write_notes
+        super().__init__(store)
+        self._notes = notes
 
     async def call(self, request: Request) -> Reply:
         """Pass a request to the store and count it; record the time if the load test measures it.
@@ -81,7 +97,8 @@ class NotedStore:
                     notes.mark(record.floor, f"committed {kind}")
             case Report(operating=operating):
                 reply = await self._store.call(request)
-                notes.mark(operating, "confirmed")
+                if isinstance(reply, Done):
+                    notes.mark(operating, "confirmed")
             case _:
                 reply = await self._store.call(request)
                 if isinstance(reply, Claimed):
@@ -163,7 +180,7 @@ async def noted(
             ports.bus.read = read
         store, disk = NotedStore(ports.store, notes), NotedDisk(ports.disk, notes)
         # Threads of a process with hundreds of nodes would wait for each other.
-        shares = not settings.gossip and is_in_memory(Path(settings.state_dir))
+        shares = is_in_memory(Path(settings.state_dir))
         writer = DirectWriter() if shares else ports.writer
         bus = NotedBus(ports.bus, notes)
         yield replace(ports, store=store, bus=bus, disk=disk, writer=writer), links

@@ -2,25 +2,34 @@
 
 Each request and each response is one line of JSON. All times are from CLOCK_MONOTONIC, which all
 processes of a machine share. A worker ends when its standard input is closed, so none outlives the
-process that has started it.
+process that has started it, even on another host. Passwords travel only in these requests.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import os
 import signal
 import sys
+import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
-from typing import Any
+from contextlib import asynccontextmanager, suppress
+from itertools import cycle
+from typing import Any, TypeAlias
 
 import uvloop
 
 from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
+from peerupgrade.lab.loadtest.hosts import THIS_MACHINE, Host
 
 _LINE_BYTES_MAX = 2**24
+_CLOCK_READINGS = 15
+_END_S = 10.0
+_ANSWER_S, _ANSWER_EACH_S = 120.0, 2.0  # only a worker that hangs takes so long
+
+Marks: TypeAlias = dict[str, dict[str, float]]  # the times of events, by node and event
 
 
 class WorkerProcess:
@@ -29,18 +38,22 @@ class WorkerProcess:
     Args:
         module: The Python module to run, which calls `run_worker`.
         names: The names of the nodes that the process hosts.
+        host: The machine on which it runs.
+
+    Attributes:
+        offset_s, error_s: How far its clock is ahead of ours, and by how much that may be wrong.
     """
 
-    def __init__(self, module: str, names: Sequence[str]) -> None:
-        self.module, self.names = module, list(names)
+    def __init__(self, module: str, names: Sequence[str], host: Host = THIS_MACHINE) -> None:
+        self.module, self.names, self.host = module, list(names), host
+        self.offset_s = self.error_s = 0.0
         self.process: asyncio.subprocess.Process
-        self.answers = True  # False while it is killed or paused on purpose
         self._asking = asyncio.Lock()
 
     async def start(self) -> None:
         """Start the worker process, with pipes for its requests and responses."""
         self.process = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", self.module,
+            *self.host.python, "-m", self.module,
             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, limit=_LINE_BYTES_MAX,
             start_new_session=True,  # Ctrl-C reaches only this process, which then ends the workers
         )  # fmt: skip
@@ -51,20 +64,48 @@ class WorkerProcess:
         `what` has the method's keyword arguments.
 
         Raises:
-            UnavailableError: The method has raised a `PeerUpgradeError`.
-            RuntimeError: The process has ended.
+            UnavailableError: The method has raised a `PeerUpgradeError`, or the process is lost.
         """
-        assert self.process.stdin is not None
-        assert self.process.stdout is not None
+        stdin, stdout, line = self.process.stdin, self.process.stdout, b""
+        assert stdin is not None
+        assert stdout is not None
         async with self._asking:
-            self.process.stdin.write(json.dumps({"do": do, **what}).encode() + b"\n")
-            line = await self.process.stdout.readline()
-        if not line:
-            raise RuntimeError(f"the worker of {self.names[0]} has ended: see its message above")
+            stdin.write(json.dumps({"do": do, **what}).encode() + b"\n")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_ANSWER_S + _ANSWER_EACH_S * len(self.names)):
+                    while (line := await stdout.readline()) and not line.startswith(b'{"'):
+                        line = b""  # a login shell may print a greeting first
+        if not line.endswith(b"\n"):
+            raise UnavailableError(
+                f"the load test has lost the worker of {self.names[0]} on {self.host}",
+                hint="see any message above, and check the memory of that machine"
+                + (", and that the launcher passes standard input on" if self.host.name else ""),
+            )
         reply = json.loads(line)
         if "error" in reply:
-            raise UnavailableError(reply["error"], hint=reply["hint"])
+            where = f"on host {self.host}, " if self.host.name else ""
+            raise UnavailableError(where + reply["error"], hint=reply["hint"])
         return reply["result"]
+
+    async def compare_clocks(self) -> None:
+        """Measure the offset of another host's clock, by Cristian's algorithm.
+
+        The worker has read its clock at some point of a round trip. So the middle of the shortest
+        round trip is wrong by at most half of it.
+        """
+        readings = []
+        for _ in range(_CLOCK_READINGS if self.host.name else 0):
+            asked_s, its_s = time.monotonic(), await self.ask("clock_s")
+            half_s = (time.monotonic() - asked_s) / 2
+            readings.append((half_s, its_s - asked_s - half_s))
+        self.error_s, self.offset_s = min(readings, default=(0.0, 0.0))
+
+    def on_own_clock(self, marks: Marks) -> Marks:
+        """Convert times from the worker's clock to that of this process."""
+        return {
+            name: {what: at_s - self.offset_s for what, at_s in of_node.items()}
+            for name, of_node in marks.items()
+        }
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal to the worker process."""
@@ -72,29 +113,36 @@ class WorkerProcess:
 
     async def kill(self) -> None:
         """Kill the process if it still runs."""
+        if self.host.name and self.process.stdin is not None:
+            # A signal would reach only the launcher, and the nodes would still write to the store.
+            self.process.stdin.close()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.process.wait(), _END_S)
         if self.process.returncode is None:
-            self.process.kill()
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
         await self.process.wait()
 
 
 @asynccontextmanager
 async def workers(
-    module: str, shares: Sequence[Sequence[str]]
+    module: str, shares: Sequence[Sequence[str]], hosts: Sequence[Host] = (THIS_MACHINE,)
 ) -> AsyncIterator[list[WorkerProcess]]:
     """Start a worker process for each non-empty list of node names; kill all at the end."""
-    made = [WorkerProcess(module, share) for share in shares if share]
+    made = [WorkerProcess(module, *place) for place in zip(filter(None, shares), cycle(hosts))]
     try:
-        await asyncio.gather(*(worker.start() for worker in made))
+        for number, worker in enumerate(made):
+            if worker.host.name and number >= len(hosts):  # sshd drops too many logins at once
+                await made[number - len(hosts)].ask("clock_s")
+            await worker.start()
         yield made
     finally:
         await asyncio.gather(*(worker.kill() for worker in made if hasattr(worker, "process")))
 
 
 async def ask_all(asked: Sequence[WorkerProcess], do: str, **what: Any) -> list[Any]:
-    """Call the method named `do` in all running worker processes, and return the results."""
-    return list(
-        await asyncio.gather(*(worker.ask(do, **what) for worker in asked if worker.answers))
-    )
+    """Call the method named `do` in all worker processes, and return the results."""
+    return list(await asyncio.gather(*(worker.ask(do, **what) for worker in asked)))
 
 
 def shared(names: Sequence[str], processes: int) -> list[list[str]]:
@@ -106,7 +154,7 @@ def run_worker(make: type) -> None:
     """Run as a worker process of a load test, and serve the parent's requests on stdin.
 
     Each request names a method, which is called on one instance of the class `make`. The result is
-    written to stdout.
+    written to stdout. At the end of stdin, the instance's method `close` is called if it has one.
     """
     buffer_stdout()
     uvloop.run(_serve_requests(make))
@@ -115,9 +163,14 @@ def run_worker(make: type) -> None:
 async def _serve_requests(make: type) -> None:
     worker = make()
     reader = asyncio.StreamReader(limit=_LINE_BYTES_MAX)
-    await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(reader), sys.stdin
-    )
+
+    class Requests(asyncio.StreamReaderProtocol):
+        def eof_received(self) -> bool:
+            """End at once, even in the middle of a request."""
+            getattr(worker, "close", lambda: None)()
+            os._exit(0)
+
+    await asyncio.get_running_loop().connect_read_pipe(lambda: Requests(reader), sys.stdin)
     while line := await reader.readline():
         ask = json.loads(line)
         try:

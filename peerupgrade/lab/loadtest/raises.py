@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from peerupgrade.lab.loadtest.crowd import Crowd
+from peerupgrade.lab.loadtest.scenarios import Scenario
+from peerupgrade.lab.loadtest.upgrade import upgrade
 
 
 class RaiseStage(NamedTuple):
@@ -41,16 +43,8 @@ STAGES = (
 )
 
 
-def quiet_s(nodes: int) -> float:
-    """Return for how many seconds a load test sends no queries to nodes that are switching.
-
-    Queries would take processor time from the switch to the new version, which is being measured.
-    """
-    return 0.2 + nodes / 2_000
-
-
 async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
-    """Upgrade all nodes, and measure how long they take to switch to the new version.
+    """Run the scenario `steady`, and measure the stages of its raise.
 
     Returns:
         Durations in seconds, by name. `raise` is the time from the last node's report of its
@@ -60,29 +54,9 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
         is the time that one stage of the switch adds, such as the writes to disk. `cpu` and
         `store_cpu` are the CPU time of all nodes and of the store.
     """
-    *others, last = crowd.names
-    await crowd.install(others, version)
-
-    async def admitted() -> bool:
-        marks = await crowd.marks(version)
-        return all("admitted" in marks[name] for name in others)
-
-    await crowd.until(admitted, f"were admitted with {version}")
-    wait_s = quiet_s(len(crowd.names))
-    await asyncio.sleep(wait_s)
-    before_s = await _cpu_s(crowd)
-    await crowd.install([last], version, wait_s)
-    after_s = await _cpu_s(crowd)
-    await crowd.complete(version)
-    marks = await crowd.marks(version)
-    await crowd.ask("forget")
-    used = {name: after_s[name] - before_s[name] for name in before_s}
-    return _stages(marks, last) | used
-
-
-async def _cpu_s(crowd: Crowd) -> dict[str, float]:
-    store = await crowd.place.facts()
-    return {"cpu": sum(await crowd.ask("cpu_s")), "store_cpu": store.cpu_s}
+    seen = (await upgrade(crowd, version, Scenario(), leads=False)).checked()
+    store_cpu_s = seen.store[1].cpu_s - seen.store[0].cpu_s if seen.store else 0.0
+    return _stages(seen.marks, crowd.names[-1]) | {"cpu": seen.cpu_s, "store_cpu": store_cpu_s}
 
 
 def _stages(marks: Mapping[str, Mapping[str, float]], last: str) -> dict[str, float]:
@@ -139,5 +113,5 @@ async def bare_raise(crowd: Crowd) -> float:
     time that real nodes take.
     """
     began_s = await crowd.workers[0].ask("raise_bare")
-    await asyncio.sleep(quiet_s(len(crowd.names)))
+    await asyncio.sleep(crowd.quiet_s)
     return float(max(at for share in await crowd.ask("switched_bare") for at in share) - began_s)

@@ -36,7 +36,7 @@ def findings(result: LoadTestResult) -> Iterator[str]:
         f"A minimal program without any checks needs {_duration(limit_ms)} for the same switch, on"
         " the same store and machine."
     )
-    yield _conditions(result)
+    yield f"{_conditions(result)} They had no gossip and no faults; for those, add --scenario all."
     if result.nodes_max:
         yield (
             f"The store has connections and memory for about {_rounded(result.nodes_max)} nodes;"
@@ -71,15 +71,20 @@ def _advice(result: LoadTestResult) -> str:
 
 def stage_rows(result: LoadTestResult) -> Iterator[tuple[str, str]]:
     """Yield a table row with the median time of each stage of the switch to a new version."""
-    for stage in STAGES:
+    for stage in _measured(result):
         text = f"after the switch: {stage.text}" if stage.after_switch else stage.text
         yield text, _duration(result.stages_ms[stage.name])
+
+
+def _measured(result: LoadTestResult) -> list[RaiseStage]:
+    """Return the stages, without those that had ended before the previous one did."""
+    return [stage for stage in STAGES if result.stages_ms[stage.name]]
 
 
 def picture(result: LoadTestResult) -> str:
     """Draw the median time of each stage of the switch to a new version, as an SVG bar chart."""
     whole_ms = sum(result.stages_ms.values()) or 1.0
-    legend_y = 60 + _ROW * len(STAGES)
+    legend_y = 60 + _ROW * len(_measured(result))
     height = legend_y + _ROW
     elements = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {height}"'
@@ -88,7 +93,7 @@ def picture(result: LoadTestResult) -> str:
         _text(12, 28, f"A new version reaches {result.nodes:,} nodes: median time of each stage"),
     ]
     before_ms = 0.0
-    for row, stage in enumerate(STAGES):
+    for row, stage in enumerate(_measured(result)):
         took_ms, y = result.stages_ms[stage.name], 48 + _ROW * row
         x, width = _LEFT + _BAR * before_ms / whole_ms, max(1.0, _BAR * took_ms / whole_ms)
         colour = _colour(stage)
@@ -119,7 +124,7 @@ def _text(x: float, y: float, words: str) -> str:
 
 def _duration(ms: float) -> str:
     if ms < 0.1:
-        return "under 0.1 ms" if ms else "not measured"
+        return "under 0.1 ms"
     return f"{ms / 1000:.1f} s" if ms >= 1000 else f"{ms:.0f} ms" if ms >= 10 else f"{ms:.1f} ms"
 
 

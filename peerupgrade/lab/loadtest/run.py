@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import math
 import os
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TypeAlias
 
 from peerupgrade.lab.loadtest.crowd import ALONE_MAX, form, gathered
 from peerupgrade.lab.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
+from peerupgrade.lab.loadtest.results import Times, exceeded
 from peerupgrade.lab.loadtest.store import StoreFacts, is_in_memory, store_place
 
 # Called with what is done now, and the completed share of the test.
@@ -68,22 +69,25 @@ class LoadTestResult:
 
     def judged(self, max_median_ms: float | None, max_p99_ms: float | None) -> LoadTestResult:
         """Return the result with its overall figures, compared with the limits that are given."""
-        median_ms = statistics.median(self.raise_ms)
-        p99_ms = sorted(self.raise_ms)[math.ceil(len(self.raise_ms) * 0.99) - 1]
-        limits = (("median", median_ms, max_median_ms), ("99th percentile", p99_ms, max_p99_ms))
-        exceeded = [
-            f"The {name} is {took_ms:.1f} ms, which is above the limit of {limit_ms:g} ms."
-            for name, took_ms, limit_ms in limits
-            if limit_ms is not None and took_ms > limit_ms
-        ]
+        times = Times.of(self.raise_ms)
         unmeasured = [name for name, took_ms in self.stages_ms.items() if not took_ms]
         return replace(
-            self, median_ms=median_ms, p99_ms=p99_ms, unmeasured=unmeasured, exceeded=exceeded
+            self,
+            median_ms=times.median_ms,
+            p99_ms=times.p99_ms,
+            unmeasured=unmeasured,
+            exceeded=exceeded(times, max_median_ms, max_p99_ms),
         )
 
 
 async def run_load_test(
-    store: str, nodes: int, versions: int, processes: int, progress: Progress
+    store: str,
+    nodes: int,
+    versions: int,
+    processes: int,
+    progress: Progress,
+    *,
+    so_far: list[LoadTestResult],
 ) -> LoadTestResult:
     """Measure how fast real nodes switch versions, then delete the test's keys from the store.
 
@@ -94,6 +98,7 @@ async def run_load_test(
         processes: The number of processes that share the nodes.
         progress: Is called regularly with the current activity and the fraction of the test that is
             done.
+        so_far: Gets the result after each switch, in case the test is interrupted.
 
     Raises:
         UnavailableError, ConfigError: The store cannot be used.
@@ -111,31 +116,42 @@ async def run_load_test(
         async with gathered(place, nodes, processes) as crowd:
             began_s = time.monotonic()
             await form(crowd, lock_ttl_s=_LOCK_TTL_S)
-            formed_s, formed = time.monotonic() - began_s, await place.facts()
+            facts = partial(
+                LoadTestResult,
+                nodes=nodes,
+                processes=len(crowd.workers),
+                formed_s=time.monotonic() - began_s,
+                round_trip_ms=round_trip_s * 1000,
+                connections_per_node=_CONNECTIONS_PER_NODE,
+                nodes_max=_nodes_max(before, await place.facts(), nodes),
+                state_in_memory=is_in_memory(place.home),
+            )
             await start_bare(crowd)
             for number in range(versions):
                 share = _FORMING + (1 - _FORMING) * number / versions
                 progress(f"switching to version {number + 1} of {versions}", share)
                 raises.append(await one_raise(crowd, f"1.{number + 1}"))
                 limits_ms.append(await bare_raise(crowd) * 1000)
+                so_far[:] = [_with_raises(facts, raises, limits_ms)]
         progress("deleting the keys of the test", 1.0)
+    return so_far[0]
+
+
+def _with_raises(
+    facts: Callable[..., LoadTestResult],
+    raises: Sequence[Mapping[str, float]],
+    limits_ms: Sequence[float],
+) -> LoadTestResult:
     medians = {name: statistics.median(measured[name] for measured in raises) for name in raises[0]}
     stages_ms = {stage.name: medians[f"stage_{stage.name}"] * 1000 for stage in STAGES}
     took_s = sum(stages_ms.values()) / 1000
-    return LoadTestResult(
-        nodes=nodes,
-        processes=len(crowd.workers),
-        formed_s=formed_s,
+    return facts(
         raise_ms=[measured["raise"] * 1000 for measured in raises],
-        limit_ms=limits_ms,
+        limit_ms=list(limits_ms),
         stages_ms=stages_ms,
         busy_share=min(1.0, medians["cpu"] / took_s / (os.cpu_count() or 1)),
         store_busy_share=min(1.0, medians["store_cpu"] / took_s),
-        round_trip_ms=round_trip_s * 1000,
-        connections_per_node=_CONNECTIONS_PER_NODE,
-        nodes_max=_nodes_max(before, formed, nodes),
         confirmed_ms=[measured["confirmed"] * 1000 for measured in raises],
-        state_in_memory=is_in_memory(place.home),
     )
 
 

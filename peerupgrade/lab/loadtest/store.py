@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import statistics
 import tempfile
 import time
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
-from dataclasses import dataclass, field
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
 from secrets import randbits, token_hex
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.connection import StoreConnection
-from peerupgrade.adapters.redis.errors import redis_errors
+from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
 from peerupgrade.adapters.redis.keys import Keys, slot_of
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
@@ -28,6 +29,7 @@ _log = logging.getLogger(__name__)
 
 _CONNECTIONS_MAX = 20_000
 _PINGS = 9
+_SECTIONS = ("clients", "memory", "cpu", "stats")
 _LOCK_TRIES = 20
 _TIMEOUT_S = 10.0
 _MEMORY = "/dev/shm"  # noqa: S108 - temporary directories are made in it
@@ -58,6 +60,8 @@ class StoreFacts:
         connections, connections_max: The number of open connections, and their limit.
         memory_bytes, memory_max_bytes: The used memory, and its limit or 0 without one.
         cpu_s: The CPU time of the server so far.
+        commands, bytes: What it has executed, and what it has received and sent, so far.
+        at_s: When this was read, on the monotonic clock.
     """
 
     connections: int
@@ -65,6 +69,9 @@ class StoreFacts:
     memory_bytes: int
     memory_max_bytes: int
     cpu_s: float
+    commands: int
+    bytes: int
+    at_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,17 +156,29 @@ class StorePlace:
     async def facts(self) -> StoreFacts:
         """Read the store's current connections, memory and CPU time."""
         async with self.connection() as connection:
-            text = "".join(
-                [await connection.ask("INFO", section) for section in ("clients", "memory", "cpu")]
-            )
-        info = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
-        return StoreFacts(
-            connections=int(info["connected_clients"]),
-            connections_max=int(info.get("maxclients", 0)),
-            memory_bytes=int(info["used_memory"]),
-            memory_max_bytes=int(info.get("maxmemory", 0)),
-            cpu_s=float(info["used_cpu_user"]) + float(info["used_cpu_sys"]),
-        )
+            return _facts(await _info(connection))
+
+    @asynccontextmanager
+    async def meter(self) -> AsyncIterator[Callable[[], Awaitable[StoreFacts | None]]]:
+        """Yield a function that reads the facts, or None if the store does not show them.
+
+        It keeps one connection, and leaves its own readings out of the counts.
+        """
+        own_commands = own_bytes = 0
+
+        async def read() -> StoreFacts | None:
+            nonlocal own_commands, own_bytes
+            with suppress(ReplyError, OSError, KeyError):
+                text = await _info(connection)
+                facts = _facts(text)
+                commands, size = facts.commands - own_commands, facts.bytes - own_bytes
+                own_commands, own_bytes = own_commands + len(_SECTIONS), own_bytes + len(text)
+                others = facts.connections - 1
+                return replace(facts, commands=commands, bytes=size, connections=others)
+            return None
+
+        async with aclosing(await self._link().connect()) as connection:
+            yield read
 
     async def sent_bytes(self) -> int:
         """Return how many bytes the store's server has sent since it was started."""
@@ -185,6 +204,24 @@ class StorePlace:
             _log.warning(
                 "the keys '%s' are left in the store; delete them later: %s", pattern, error.message
             )
+
+
+async def _info(connection: StoreConnection) -> str:
+    return "".join(await asyncio.gather(*(connection.ask("INFO", part) for part in _SECTIONS)))
+
+
+def _facts(text: str) -> StoreFacts:
+    info = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+    return StoreFacts(
+        connections=int(info["connected_clients"]),
+        connections_max=int(info.get("maxclients", 0)),
+        memory_bytes=int(info["used_memory"]),
+        memory_max_bytes=int(info.get("maxmemory", 0)),
+        cpu_s=float(info["used_cpu_user"]) + float(info["used_cpu_sys"]),
+        commands=int(info["total_commands_processed"]),
+        bytes=int(info["total_net_input_bytes"]) + int(info["total_net_output_bytes"]),
+        at_s=time.monotonic(),
+    )
 
 
 @asynccontextmanager

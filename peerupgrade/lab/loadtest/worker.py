@@ -15,19 +15,22 @@ import resource
 import time
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
 from peerupgrade.lab.loadtest.marks import NOTES, NodeTimes, noted
 from peerupgrade.lab.loadtest.processes import run_worker
 from peerupgrade.lab.loadtest.two_phase import BareNodes
-from peerupgrade.runtime.node import Node
+from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.resources.connections import Connect
 from peerupgrade.settings import Settings
 
 _PORTION = 50  # of the nodes of one process
+_GROUPS = 15  # in which the gossiping nodes of one process are upgraded
 _BETWEEN_S = 0.01
 _FAILING_S = 5.0  # a store that does not answer for a shorter time may only be busy
 
@@ -45,6 +48,9 @@ class NodeWorker:
     def __init__(self) -> None:
         self.nodes: dict[str, Node] = {}
         self._bare: BareNodes
+        self._last = self._version = ""  # the node and the version of the expected upgrade
+        self._to_switch: set[str] = set()
+        self._busy_s = (0.0, 0.0)  # when the upgrade was expected, and when all nodes had switched
 
     async def make(
         self,
@@ -64,7 +70,7 @@ class NodeWorker:
         if not whole:
             settings |= {"gossip": "", "listen": ""}
         for name in names:
-            node = self.make_node(
+            self.nodes[name] = self.noted_node(
                 Settings(
                     name=name,
                     installed=installed,
@@ -73,11 +79,9 @@ class NodeWorker:
                     **settings,
                 )
             )
-            node.on_acting(partial(_called, NOTES[name]))
-            self.nodes[name] = node
         gc.disable()  # it would scan the objects of all nodes, a cost that no real agent has
         try:
-            portion = len(names) if at_once else _PORTION
+            portion = len(names) if at_once else 1 if whole else _PORTION
             for at in range(0, len(names), portion):
                 some = names[at : at + portion]
                 await asyncio.gather(*(self._begin(self.nodes[name], whole) for name in some))
@@ -91,6 +95,80 @@ class NodeWorker:
     def make_node(self, settings: Settings) -> Node:
         """Create a node whose connections record the times of events."""
         return Node(settings, connect=self.connect)
+
+    def noted_node(self, settings: Settings) -> Node:
+        """Create a node, and note when it switches, and when it hears of the last upgrade."""
+        node, name = self.make_node(settings), settings.name
+        internals, notes = internals_of(node), NOTES[name]
+        operating: Version | None = None
+        heard = ""
+
+        def look() -> None:
+            nonlocal operating, heard
+            connected = internals.process.lifetime.connected
+            assert connected is not None
+            core = connected.core
+            if core.membership.operating is not operating:
+                operating = core.membership.operating
+                if (version := node.operating) is not None and node.is_active(version):
+                    self._switched(name, version)
+            if heard != self._version and core.gossip is not None and name != self._last:
+                heartbeat = core.gossip.roster.heartbeats.get(self._last)
+                if heartbeat and heartbeat.number and heartbeat.installed == self._version:
+                    notes.mark(heard := self._version, "heard")
+
+        node.on_acting(partial(_called, notes))
+        internals.after_input.append(look)
+        return node
+
+    def _switched(self, name: str, version: str) -> None:
+        NOTES[name].mark(version, "switched")
+        if version == self._version and name in self._to_switch:
+            self._to_switch.remove(name)
+            if not self._to_switch:
+                self._busy_s = (self._busy_s[0], _busy_so_far_s())
+
+    async def expect(self, last: str, version: str) -> None:
+        """Get ready to measure the raise that follows the upgrade of the node `last`."""
+        self._last, self._version, self._to_switch = last, version, set(self.nodes)
+        self._busy_s = (_busy_so_far_s(), 0.0)
+
+    async def has_converged(self) -> bool:
+        """Return whether all nodes of this process have seen the expected upgrade to its end."""
+        for name, node in self.nodes.items():
+            marks = NOTES[name].marks[self._version]
+            has_heard = "heard" in marks or name == self._last or not node.settings.gossip
+            if not (has_heard and "switched" in marks and "confirmed" in marks):
+                return False
+        return await self.complete(self._version)
+
+    async def busy_s(self) -> float:
+        """Return how long this process computed or waited for a processor in the expected raise."""
+        return max(0.0, self._busy_s[1] - self._busy_s[0])
+
+    async def active(self, version: str) -> list[str]:
+        """Return the nodes whose gate for a version is open."""
+        return [name for name, node in self.nodes.items() if node.is_active(version)]
+
+    async def rosters(self) -> dict[str, tuple[int, int]]:
+        """Return how many nodes each node reaches by gossip, and a hash of its news of them."""
+        cores = {name: internals_of(node).connected.core for name, node in self.nodes.items()}
+        rosters = {name: core.witness.roster for name, core in cores.items()}
+        return {name: (len(roster.present), roster.digest) for name, roster in rosters.items()}
+
+    async def why(self) -> str:
+        """Return what the cluster itself names as the reasons for which the upgrade waits."""
+        report = await self.nodes[self._last].operations.report()
+        reasons = "; ".join(blocker.evidence for blocker in report.blockers[:3])
+        return f"The cluster says: {reasons}." if reasons else ""
+
+    async def clock_s(self) -> float:
+        """Return the time on the monotonic clock."""
+        return time.monotonic()
+
+    def is_cut(self, _name: str) -> bool:
+        """True if the test keeps a node from reaching the store, which only a subclass does."""
+        return False
 
     async def _begin(self, node: Node, whole: bool) -> None:
         await node.start()
@@ -109,8 +187,9 @@ class NodeWorker:
         Raises:
             PeerUpgradeError: A node has failed, for example because the store refuses its requests.
         """
-        for node in self.nodes.values():
-            await _check(node)
+        for name, node in self.nodes.items():
+            if not self.is_cut(name):
+                await _check(node)
         return 0
 
     async def operating(self) -> list[str | None]:
@@ -133,14 +212,17 @@ class NodeWorker:
         only after `quiet_s` seconds, because its caller would take processor time from the switch
         that is being measured.
         """
-        for at in range(0, len(names), _PORTION):
-            some = names[at : at + _PORTION]
+        # A node that gossips tells all others of its upgrade, so only few go at a time.
+        portion = 1 + len(names) // _GROUPS if self.nodes[names[0]].settings.gossip else _PORTION
+        for at in range(0, len(names), portion):
+            some = names[at : at + portion]
             if at:
                 await asyncio.sleep(_BETWEEN_S)
             began_s = time.monotonic()
             for name in some:
+                NOTES[name].mark(version, "upgraded")
                 self.nodes[name].installed_changed(version)
-            if len(names) > _PORTION:
+            if len(names) > portion:
                 await self._until_all(lambda notes: "admitted" in notes.marks[version], some)
         await asyncio.sleep(quiet_s)
         return began_s
@@ -211,6 +293,13 @@ async def _check(node: Node) -> None:
     cause = next(filter(None, causes), None)
     if cause is not None:
         raise UnavailableError(str(cause))
+
+
+def _busy_so_far_s() -> float:
+    """Return for how long this process has computed or, on Linux, waited for a processor."""
+    with suppress(OSError):
+        return time.process_time() + int(Path("/proc/self/schedstat").read_text().split()[1]) / 1e9
+    return time.process_time()
 
 
 def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:

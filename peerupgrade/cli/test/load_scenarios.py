@@ -1,0 +1,131 @@
+"""The part of `load-test` that runs scenarios: checks its options, and shows its results."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import textwrap
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.cli.terminal.pictures import check_writable, write_file
+from peerupgrade.cli.terminal.show import print_message, print_table, print_value
+from peerupgrade.cli.test.load_progress import run_with_progress
+from peerupgrade.core.model.names import escape_control_characters
+from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.lab.loadtest import summary
+from peerupgrade.lab.loadtest.baseline import check_comparable, compare, read_baseline
+from peerupgrade.lab.loadtest.page import page
+from peerupgrade.lab.loadtest.results import ScenarioResults
+from peerupgrade.lab.loadtest.scenario_run import Plan, run_scenarios, settings_of
+from peerupgrade.lab.loadtest.scenarios import SCENARIOS
+from peerupgrade.settings import Settings
+
+_NODES_MIN = 3  # the master, the last node, and one for a fault
+
+
+@dataclass(frozen=True, slots=True)
+class Reporting:
+    """What to do with the results. The limits are by scenario; the key "" is for all others."""
+
+    max_median_ms: dict[str, float]
+    max_p99_ms: dict[str, float]
+    baseline: Path | None
+    fail_if_slower: bool
+    report: Path | None
+    as_json: bool
+
+
+def scenario_names(given: Sequence[str]) -> list[str]:
+    """Return the scenarios that the options name, each once, or raise `ConfigError`."""
+    names = [name for word in given for name in (SCENARIOS if word == "all" else [word])]
+    if unknown := [name for name in names if name not in SCENARIOS]:
+        raise ConfigError(
+            f"there is no scenario {unknown[0]!r}", hint=f"give {', '.join(SCENARIOS)} or all"
+        )
+    return list(dict.fromkeys(names)) or ["steady"]
+
+
+def node_settings(config: Path | None, store: str) -> Settings:
+    """Read the settings of the nodes. No file is used unless it is named."""
+    options = {"store": store} if store else {}
+    return settings_of(read_configuration(options, str(config)).node if config else options)
+
+
+def run(plan: Plan, reporting: Reporting) -> int:
+    """Run the scenarios, show what they have measured however they end, and return the status."""
+    _check(plan, reporting)
+    baseline = read_baseline(reporting.baseline) if reporting.baseline else None
+    if baseline is not None and reporting.fail_if_slower:
+        check_comparable(baseline, plan.scenarios, plan.versions)
+    results = plan.empty_results()
+    try:
+        run_with_progress(lambda progress: run_scenarios(plan, results, progress))
+    finally:
+        if results.scenarios:
+            _show(results, baseline, reporting)
+    failed = [
+        one.name
+        for one in results.scenarios
+        if one.violations
+        or one.exceeded
+        or (reporting.fail_if_slower and any(d.verdict == "slower" for d in one.differences))
+    ]
+    if failed:
+        print_message(f"the load test has failed in {', '.join(failed)}")
+    return ExitCode.NOT_SETTLED if failed else ExitCode.OK
+
+
+def _check(plan: Plan, reporting: Reporting) -> None:
+    if plan.nodes < (least := max(_NODES_MIN, len(plan.hosts))):
+        raise ConfigError(f"{plan.nodes} nodes are too few", hint=f"give --nodes {least} or more")
+    if plan.hosts[0].name and not plan.settings.store:
+        raise ConfigError(
+            "--hosts needs a store that all hosts reach",
+            hint="name it in --config or in PEERUPGRADE_STORE",
+        )
+    if reporting.fail_if_slower and not reporting.baseline:
+        raise ConfigError("--fail-if-slower has nothing to compare with", hint="add --baseline")
+    if reporting.report is not None:
+        check_writable(reporting.report)
+
+
+def _show(results: ScenarioResults, baseline: ScenarioResults | None, reporting: Reporting) -> None:
+    for scenario in results.scenarios:
+        limits = (reporting.max_median_ms, reporting.max_p99_ms)
+        scenario.judge(*(limit.get(scenario.name, limit.get("")) for limit in limits))
+    verdicts = list(summary.verdicts(results))
+    if baseline is not None:
+        compare(baseline, results)
+        verdicts += summary.comparison(results, baseline)
+    if reporting.as_json:
+        print_value(results)
+        for sentence in verdicts:
+            print_message(sentence)
+    else:
+        print(summary.TITLE)
+        print_table([heading.upper() for heading in summary.HEADINGS], summary.rows(results))
+        is_unicode = (sys.stdout.encoding or "").lower().startswith("utf")
+        bars = summary.histogram(results) if is_unicode else summary.histogram(results, " .:#")
+        print(*summary.footnotes(results), "", *bars, sep="\n")
+        _print_sentences([*summary.store_load(results), *summary.caveats(results)])
+        _print_sentences(verdicts)
+    sys.stdout.flush()
+    if reporting.report is not None:
+        write_file(reporting.report, page(results, baseline).encode(), "report")
+
+
+def _print_sentences(sentences: Iterable[str]) -> None:
+    width = min(100, shutil.get_terminal_size((100, 0)).columns)
+    print()
+    for text in sentences:
+        print(
+            textwrap.fill(
+                escape_control_characters(text),
+                width,
+                subsequent_indent="  ",
+                break_on_hyphens=False,
+            )
+        )

@@ -1,0 +1,81 @@
+"""Compares a load test with an earlier one, and tells a difference from noise.
+
+The nodes of one raise are all early or all late together, so their times are no independent
+samples. Each raise therefore counts once, with its slowest node. A rank test compares the raises of
+the two runs. It cannot see that a machine is slower for a whole run, so a difference must also be
+large.
+"""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from math import erfc, sqrt
+from pathlib import Path
+
+import msgspec
+
+from peerupgrade.base.reading.bounded import MIB, file_bytes
+from peerupgrade.base.reading.texts import decode
+from peerupgrade.errors import ConfigError
+from peerupgrade.lab.loadtest.results import MOMENTS, Difference, ScenarioResults
+
+RAISES_MIN = 5  # with fewer on each side, no outcome of the rank test is unlikely enough
+_CHANCE, _FACTOR, _LEAST_MS = 0.01, 1.25, 5.0
+_HINT = "make one with `peerupgrade load-test --scenario all -o json > baseline.json`"
+
+
+def read_baseline(path: Path) -> ScenarioResults:
+    """Read the JSON of an earlier run, or raise `ConfigError`."""
+    try:
+        return msgspec.json.decode(decode(file_bytes(path, 256 * MIB)), type=ScenarioResults)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot read the baseline {path}: {error.strerror}", hint=_HINT
+        ) from None
+    except (ValueError, RecursionError) as error:
+        raise ConfigError(
+            f"the baseline {path} is not the JSON of a run with scenarios ({error})", hint=_HINT
+        ) from None
+
+
+def check_comparable(baseline: ScenarioResults, names: Sequence[str], versions: int) -> None:
+    """Raise `ConfigError` if a comparison could not find one of these scenarios slower."""
+    known = {one.name for one in baseline.scenarios if len(one.raises) >= RAISES_MIN}
+    if versions < RAISES_MIN:
+        raise ConfigError(
+            f"with --versions {versions}, no difference can be told from noise",
+            hint=f"give at least {RAISES_MIN}",
+        )
+    if missing := [name for name in names if name not in known]:
+        raise ConfigError(
+            f"the baseline does not have {RAISES_MIN} raises of {', '.join(missing)}", hint=_HINT
+        )
+
+
+def compare(baseline: ScenarioResults, results: ScenarioResults) -> None:
+    """Fill in the `differences` of each scenario that both runs have."""
+    earlier = {scenario.name: scenario for scenario in baseline.scenarios}
+    for scenario in results.scenarios:
+        for moment in MOMENTS if scenario.name in earlier else ():
+            before, now = earlier[scenario.name].slowest_ms(moment), scenario.slowest_ms(moment)
+            if before and now:
+                scenario.differences.append(_difference(moment, before, now))
+
+
+def _difference(moment: str, before: Sequence[float], now: Sequence[float]) -> Difference:
+    old_ms, new_ms = statistics.median(before), statistics.median(now)
+    if min(len(before), len(now)) < RAISES_MIN:
+        return Difference(moment, old_ms, new_ms, "too few raises")
+    low_ms, high_ms = sorted((old_ms, new_ms))
+    if high_ms < max(low_ms * _FACTOR, low_ms + _LEAST_MS) or chance(before, now) >= _CHANCE:
+        return Difference(moment, old_ms, new_ms, "noise")
+    return Difference(moment, old_ms, new_ms, "slower" if new_ms > old_ms else "faster")
+
+
+def chance(one: Sequence[float], other: Sequence[float]) -> float:
+    """Return the p-value of a Mann-Whitney test, by normal approximation."""
+    wins = sum((a > b) + 0.5 * (a == b) for a in one for b in other)
+    pairs = len(one) * len(other)
+    spread = sqrt(pairs * (len(one) + len(other) + 1) / 12)
+    return erfc(abs(wins - pairs / 2) / spread / sqrt(2))

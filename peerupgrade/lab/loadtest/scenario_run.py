@@ -1,0 +1,192 @@
+"""Runs the scenarios of a load test, each with a cluster of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from typing import Any
+
+from peerupgrade import __version__
+from peerupgrade.adapters.redis.url import parse_store_url
+from peerupgrade.lab.loadtest.crowd import ALONE_MAX, Crowd, form
+from peerupgrade.lab.loadtest.hosts import Host, check_hosts
+from peerupgrade.lab.loadtest.processes import shared, workers
+from peerupgrade.lab.loadtest.results import (
+    MOMENTS,
+    Conditions,
+    Raise,
+    ScenarioResult,
+    ScenarioResults,
+    StoreLoad,
+)
+from peerupgrade.lab.loadtest.run import Progress
+from peerupgrade.lab.loadtest.scenarios import SCENARIOS, Scenario
+from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace, is_in_memory, store_place
+from peerupgrade.lab.loadtest.upgrade import Upgrade, upgrade
+from peerupgrade.runtime.resources.connections import place_of
+from peerupgrade.settings import Settings
+
+WORKER = "peerupgrade.lab.loadtest.faults"
+# The user's settings that apply. Any other one names a node, its program or its real cluster, or
+# would make each raise wait on purpose.
+_TAKEN = (
+    *("lock_servers", "lock_ttl_s", "lease_s", "guard_max_s", "min_replicas", "keyring"),
+    "gossip_between_machines",
+)
+_REST_S = 5.0  # in this time, every node checks in once
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What to run. `processes` is the number on each host."""
+
+    scenarios: Sequence[str]
+    nodes: int
+    versions: int
+    processes: int
+    hosts: Sequence[Host]
+    settings: Settings
+
+    @property
+    def node_settings(self) -> dict[str, Any]:
+        """The settings that each node gets, apart from its name and its store."""
+        taken = {name: getattr(self.settings, name) for name in _TAKEN}
+        if self.hosts[0].name and parse_store_url(self.settings.store).is_remote:
+            return taken | {"gossip_between_machines": True, "gossip": "[::]:0"}
+        return taken | {"gossip": "127.0.0.1:0"}
+
+    def empty_results(self) -> ScenarioResults:
+        """Return the results before anything was measured."""
+        shown = {name: str(self.node_settings[name]) for name in _TAKEN}
+        shown["lock_servers"] = " ".join(map(place_of, self.settings.lock_servers))
+        conditions = Conditions(
+            release=__version__,
+            began=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
+            nodes=self.nodes,
+            processes=self.processes,
+            hosts=[host.name for host in self.hosts if host.name],
+            store=place_of(self.settings.store),
+            settings={name: text for name, text in shown.items() if text},
+        )
+        return ScenarioResults(conditions)
+
+
+def settings_of(given: Mapping[str, Any]) -> Settings:
+    """Return the part of a user's settings that a load test applies, or raise `ConfigError`."""
+    taken = {name: given[name] for name in ("store", "ephemeral", *_TAKEN) if name in given}
+    return Settings(name="any", installed="1.0", **taken)
+
+
+async def run_scenarios(plan: Plan, results: ScenarioResults, progress: Progress) -> None:
+    """Run a plan, and add each measurement to `results` at once, in case the run ends early.
+
+    Raises:
+        UnavailableError, ConfigError: A host or a server cannot be used.
+        RuntimeError: A worker was lost, or the nodes were not ready for a raise in time.
+    """
+    progress("checking the hosts and the store", 0.0)
+    await check_hosts(plan.hosts)
+    async with AsyncExitStack() as stack:
+        on_disk = plan.nodes <= ALONE_MAX * len(plan.hosts)
+        place = await stack.enter_async_context(store_place(plan.settings.store, on_disk=on_disk))
+        for url in plan.settings.lock_servers:
+            await replace(place, url=url).check_writes()
+            stack.push_async_callback(replace(place, url=url).clean)
+        results.conditions.state_in_memory = is_in_memory(place.home)
+        results.conditions.round_trip_ms = await place.round_trip_s() * 1000
+        for name in plan.scenarios:
+            await _run_scenario(plan, place, SCENARIOS[name](), results, progress)
+        progress("deleting the keys of the test", 1.0)
+    results.is_complete = True
+
+
+async def _run_scenario(
+    plan: Plan, place: StorePlace, scenario: Scenario, results: ScenarioResults, progress: Progress
+) -> None:
+    def tell(doing: str, step: int) -> None:
+        done = plan.scenarios.index(scenario.name) + step / (plan.versions + 1)
+        progress(f"{scenario.name}: {doing}", done / len(plan.scenarios))
+
+    tell(f"starting {plan.nodes:,} nodes", 0)
+    names, apart = [f"n{number:04}" for number in range(plan.nodes)], scenario.apart(plan.nodes)
+    shares = [names[:apart], *shared(names[apart:], plan.processes * len(plan.hosts))]
+    async with workers(WORKER, shares, plan.hosts) as made:
+        crowd, result = Crowd(names, made, place), ScenarioResult(scenario.name)
+        await form(crowd, whole=True, **plan.node_settings)
+        tell("waiting until they have found each other by gossip", 0)
+        await crowd.gossip_agrees()
+        if not results.scenarios:
+            tell("measuring the store at rest", 0)
+            results.store_at_rest = await _at_rest(place)
+        for number in range(1, plan.versions + 1):
+            tell(f"upgrade {number} of {plan.versions}", number)
+            seen = await upgrade(crowd, f"1.{number}", scenario)
+            if not result.raises:
+                results.scenarios.append(result)
+            result.add(_raise_of(crowd, f"1.{number}", seen, results.store_at_rest))
+            _note_clocks(crowd, results.conditions)
+            if seen.violations:
+                result.violations = seen.violations
+                return
+
+
+def _raise_of(crowd: Crowd, version: str, seen: Upgrade, rest: StoreLoad | None) -> Raise:
+    times_ms = {
+        moment: {
+            name: round((seen.marks[name][moment] - seen.began_s) * 1000, 2)
+            for name in crowd.names
+            if moment in seen.marks[name]
+        }
+        for moment in MOMENTS
+    }
+    struck = sorted(name for name, marks in seen.marks.items() if "struck" in marks)
+    took_s, store = max(times_ms["confirmed"].values(), default=0.0) / 1000, None
+    if seen.store is not None and rest is not None and took_s > 0:
+        store = _in_raise(_load(*seen.store), rest, took_s)
+    return Raise(version, times_ms, struck, round(seen.busy_s * 1000, 2), store)
+
+
+def _note_clocks(crowd: Crowd, conditions: Conditions) -> None:
+    # A time is the difference between two clocks, each of which has an error.
+    conditions.clock_error_ms = max(conditions.clock_error_ms, 2000 * crowd.clock_error_s)
+    for worker in crowd.workers:
+        if worker.host.name:
+            conditions.clock_offsets_ms[worker.host.name] = worker.offset_s * 1000
+
+
+async def _at_rest(place: StorePlace) -> StoreLoad | None:
+    async with place.meter() as read:
+        if (before := await read()) is None:
+            return None
+        await asyncio.sleep(_REST_S)
+        after = await read()
+    return _load(before, after) if after else None
+
+
+def _load(before: StoreFacts, after: StoreFacts) -> StoreLoad:
+    took_s = after.at_s - before.at_s
+    return StoreLoad(
+        duration_s=took_s,
+        commands_per_s=(after.commands - before.commands) / took_s,
+        bytes_per_s=(after.bytes - before.bytes) / took_s,
+        cpu_share=(after.cpu_s - before.cpu_s) / took_s,
+        connections=after.connections,
+    )
+
+
+def _in_raise(around: StoreLoad, rest: StoreLoad, took_s: float) -> StoreLoad:
+    """Return the load during a raise, from that of a longer time which was otherwise at rest."""
+
+    def rate(mean: float, at_rest: float) -> float:
+        return max(mean, at_rest + (mean - at_rest) * around.duration_s / took_s)
+
+    return StoreLoad(
+        duration_s=took_s,
+        commands_per_s=rate(around.commands_per_s, rest.commands_per_s),
+        bytes_per_s=rate(around.bytes_per_s, rest.bytes_per_s),
+        cpu_share=rate(around.cpu_share, rest.cpu_share),
+        connections=around.connections,
+    )

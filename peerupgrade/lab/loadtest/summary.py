@@ -1,0 +1,183 @@
+"""Puts the results of scenarios into a table and sentences, for the terminal and the HTML page."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterator, Sequence
+from dataclasses import astuple
+from math import ceil, floor, log10
+
+from peerupgrade.base.wording.sentences import counted
+from peerupgrade.lab.loadtest.results import (
+    Conditions,
+    ScenarioResult,
+    ScenarioResults,
+    StoreLoad,
+)
+from peerupgrade.lab.loadtest.scenarios import SCENARIOS
+
+TITLE = "Milliseconds from the upgrade of the last node, for every node in every raise"
+HEADINGS = ("scenario", "until", "median", "p90", "p99", "max", "samples")
+_COMPARED = ("nodes", "processes", "hosts", "store", "settings", "state_in_memory")
+
+
+def rows(results: ScenarioResults) -> Iterator[tuple[str, ...]]:
+    """Yield the rows of the table. A percentile that is merely the maximum has an asterisk."""
+    for scenario in results.scenarios:
+        for moment, times in scenario.times.items():
+            p90, p99 = (
+                number_text(ms) + "*" * (times.samples < needed)
+                for ms, needed in ((times.p90_ms, 10), (times.p99_ms, 100))
+            )
+            median, most = number_text(times.median_ms), number_text(times.max_ms)
+            yield (
+                scenario.name,
+                moment,
+                median,
+                p90,
+                p99,
+                most,
+                f"{times.samples:,}",
+            )
+
+
+def footnotes(results: ScenarioResults) -> Iterator[str]:
+    """Explain the asterisk, if the table has one."""
+    if any(cell.endswith("*") for row in rows(results) for cell in row):
+        yield "* With so few samples, this is the maximum. Use more --versions."
+
+
+def number_text(number: float) -> str:
+    """Format a number with a decimal only if it is small."""
+    return f"{number:,.0f}" if abs(number) >= 10 else f"{number:.1f}"
+
+
+class Axis:
+    """A logarithmic axis of time over whole decades, because faults change times a hundredfold."""
+
+    def __init__(self, samples_ms: Sequence[float]) -> None:
+        self._low = floor(log10(max(1.0, min(samples_ms))))
+        self.decades = max(1, ceil(log10(max(1.0, *samples_ms))) - self._low)
+
+    def place(self, ms: float) -> float:
+        """Return the place of a time, from 0 to 1."""
+        return (log10(max(1.0, ms)) - self._low) / self.decades
+
+    @property
+    def labels(self) -> list[str]:
+        """The times at the ends of all decades."""
+        times_ms = (10.0 ** (self._low + step) for step in range(self.decades + 1))
+        return [f"{ms / 1000:g} s" if ms >= 1000 else f"{ms:g} ms" for ms in times_ms]
+
+    def heights(self, samples_ms: Sequence[float], bins: int) -> list[float]:
+        """Return a histogram whose highest bin is 1."""
+        counts = [0] * bins
+        for ms in samples_ms:
+            counts[min(bins - 1, int(self.place(ms) * bins))] += 1
+        return [count / max(1, *counts) for count in counts]
+
+
+def histogram(results: ScenarioResults, blocks: str = " ▁▂▃▄▅▆▇█") -> Iterator[str]:
+    """Yield one line for each scenario that shows when its nodes have switched, and the axis."""
+    samples = {one.name: one.samples_ms("switched") for one in results.scenarios}
+    if not any(samples.values()):
+        return
+    axis = Axis([ms for of_scenario in samples.values() for ms in of_scenario])
+    step, indent = 48 // axis.decades, max(map(len, samples)) + 2
+    yield "When the nodes switched"
+    for name, of_scenario in samples.items():
+        heights = axis.heights(of_scenario, step * axis.decades)
+        bars = "".join(blocks[ceil(height * (len(blocks) - 1))] for height in heights)
+        yield f"{name:{indent}}{bars}".rstrip()
+    yield " " * indent + "".join(f"|{label}".ljust(step) for label in axis.labels).rstrip()
+
+
+def verdicts(results: ScenarioResults) -> Iterator[str]:
+    """Yield what the checks have seen in each scenario."""
+    for scenario in results.scenarios:
+        if scenario.violations:
+            yield f"{scenario.name} FAILED: {' '.join([*scenario.violations, *scenario.exceeded])}"
+            continue
+        seen = f"every node switched in {counted(len(scenario.raises), 'raise')}, and none early."
+        if fault := SCENARIOS[scenario.name].struck:
+            struck = sum(len(one.struck) for one in scenario.raises)
+            seen += f" A node was {fault} {counted(struck, 'time')}."
+        yield " ".join([f"{scenario.name}: {seen}", *scenario.exceeded])
+    if not results.is_complete:
+        yield "The test ended early, so this is only what it had measured by then."
+
+
+def store_load(results: ScenarioResults) -> Iterator[str]:
+    """Yield the load on the store at rest, and in a raise of the first scenario."""
+    if results.store_at_rest is None:
+        yield "The load on the store is unknown, because it does not show its counters with INFO."
+        return
+    yield f"The store at rest: {_load_text(results.store_at_rest)}."
+    first = results.scenarios[0]
+    if loads := [astuple(one.store) for one in first.raises if one.store is not None]:
+        usual = StoreLoad(*map(statistics.median_low, zip(*loads, strict=True)))
+        took = f"{number_text(usual.duration_s * 1000)} ms"
+        yield f"For the {took} of a raise ({first.name}): {_load_text(usual)}."
+
+
+def _load_text(load: StoreLoad) -> str:
+    return (
+        f"{load.commands_per_s:,.0f} commands and {number_text(load.bytes_per_s / 1000)} kB per"
+        f" second, {load.connections:,} connections, {number_text(load.cpu_share * 100)} % of a"
+        " processor"
+    )
+
+
+def caveats(results: ScenarioResults) -> Iterator[str]:
+    """Yield what the figures are worth."""
+    conditions = results.conditions
+    if bound := [one.name for one in results.scenarios if one.is_machine_bound]:
+        yield (
+            f"The test's own processors were the bottleneck in {', '.join(bound)}: for most of a"
+            " raise, nodes computed or waited for each other. The checks hold, but nodes with"
+            " machines of their own are faster, and load the store in a shorter burst. To get"
+            " closer to that, use more --hosts."
+        )
+    if conditions.state_in_memory:
+        yield "The nodes saved their state in memory, so add one write to your disk."
+    if conditions.hosts:
+        yield (
+            f"The clocks of the hosts were compared before each raise. A time can still be off by"
+            f" up to {conditions.clock_error_ms:.2f} ms."
+        )
+
+
+def comparison(results: ScenarioResults, baseline: ScenarioResults) -> Iterator[str]:
+    """Yield the differences from a baseline that exceed the noise."""
+    then, now = baseline.conditions, results.conditions
+    if other := [name for name in _COMPARED if getattr(then, name) != getattr(now, name)]:
+        yield f"The baseline ran under other conditions: {', '.join(other)}."
+    for scenario in results.scenarios:
+        yield f"{scenario.name} against the baseline: {_differences(scenario)}."
+
+
+def _differences(scenario: ScenarioResult) -> str:
+    if not scenario.differences:
+        return "there is nothing to compare with"
+    if scenario.differences[0].verdict == "too few raises":
+        return "there are too few raises to tell a difference from noise"
+    real = [
+        f"the last node {one.moment} after {number_text(one.now_ms)} ms instead of"
+        f" {number_text(one.baseline_ms)} ({one.verdict})"
+        for one in scenario.differences
+        if one.verdict in ("slower", "faster")
+    ]
+    return "; ".join(real) or "no difference exceeds the noise"
+
+
+def condition_rows(conditions: Conditions) -> Iterator[tuple[str, str]]:
+    """Yield the name and the value of each condition."""
+    yield "began", conditions.began
+    yield "peerupgrade", conditions.release
+    yield "nodes", f"{conditions.nodes:,}, all with gossip"
+    yield "hosts", ", ".join(conditions.hosts) or "the machine of the command"
+    yield "processes per host", str(conditions.processes)
+    yield "state of the nodes", "in memory" if conditions.state_in_memory else "on a disk"
+    yield "store", conditions.store or "a new server on the same machine"
+    yield "round trip to the store", f"{conditions.round_trip_ms:.2f} ms"
+    yield from conditions.settings.items()

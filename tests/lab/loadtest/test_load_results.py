@@ -1,0 +1,92 @@
+"""What `load-test` makes of given measurements: percentiles, limits, a baseline and the page."""
+
+import json
+import re
+
+import pytest
+
+from peerupgrade.cli import main
+from peerupgrade.lab.loadtest.results import Raise, ScenarioResult, Times
+
+USUAL = (100, 104, 96, 110, 90)
+
+
+@pytest.fixture
+def run(monkeypatch, capsys):
+    """Run the command as if it had measured these times of one node, by scenario."""
+
+    def run(*words, busy_ms=0, **measured):
+        async def run_scenarios(plan, results, progress):
+            for name in plan.scenarios:
+                results.scenarios.append(scenario := ScenarioResult(name))
+                for ms in measured[name]:
+                    scenario.add(Raise("1.1", {"switched": {"n1": ms}}, [], busy_ms, None))
+            results.is_complete, results.conditions.store = True, "<script>"
+
+        monkeypatch.setattr("peerupgrade.cli.test.load_scenarios.run_scenarios", run_scenarios)
+        status = main(["load-test", "--scenario", ",".join(measured), *map(str, words)])
+        return status, capsys.readouterr().out
+
+    return run
+
+
+def test_percentiles_are_samples():
+    assert Times.of(range(200, 0, -1)) == Times(200, 100.5, 180, 198, 200)
+
+
+@pytest.mark.parametrize(("samples", "marked"), [(9, 2), (99, 1), (100, 0)])
+def test_a_percentile_that_is_only_the_maximum_is_marked(run, samples, marked):
+    assert len(re.findall(r"\d\*", run(steady=[50] * samples)[1])) == marked
+
+
+@pytest.mark.parametrize(("busy_ms", "is_said"), [(80, True), (20, False)])
+def test_it_says_when_its_machine_was_the_bottleneck(run, busy_ms, is_said):
+    assert ("bottleneck in steady" in run(steady=USUAL, busy_ms=busy_ms)[1]) == is_said
+
+
+@pytest.mark.parametrize(
+    ("limits", "exceeded"),
+    [
+        ("--max-median-ms 200", ["churn"]),
+        ("--max-median-ms 200 --max-median-ms churn=3000", []),
+        ("--max-p99-ms steady=105", ["steady"]),
+    ],
+)
+def test_limits_hold_for_each_scenario(run, limits, exceeded):
+    status, printed = run("--json", *limits.split(), steady=USUAL, churn=[3000])
+    assert [one["name"] for one in json.loads(printed)["scenarios"] if one["exceeded"]] == exceeded
+    assert status == (5 if exceeded else 0)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    ("times", "verdict"),
+    [
+        ([200, 210, 190, 220, 180], "slower"),
+        ([50, 52, 48, 55, 45], "faster"),
+        ([115, 116, 117, 118, 119], "noise"),
+        ([50, 95, 200, 300, 400], "noise"),
+    ],
+)
+def test_a_baseline_tells_a_difference_from_noise(run, tmp_path, times, verdict, encoding):
+    baseline = tmp_path / "baseline.json"
+    baseline.write_text(run("--json", steady=USUAL)[1], encoding)
+    assert run("--baseline", baseline, steady=times)[0] == 0
+    status, printed = run("--json", "--baseline", baseline, "--fail-if-slower", steady=times)
+    assert json.loads(printed)["scenarios"][0]["differences"][0]["verdict"] == verdict
+    assert status == (5 if verdict == "slower" else 0)
+
+
+def test_a_comparison_that_could_not_fail_is_refused(run, tmp_path):
+    baseline = tmp_path / "baseline.json"
+    baseline.write_text(run("--json", steady=USUAL, churn=USUAL[:2])[1])
+    options = ("--baseline", baseline, "--fail-if-slower")
+    assert run(*options, "--versions", 4, steady=USUAL)[0] == 2
+    assert run(*options, churn=USUAL)[0] == 2
+
+
+def test_the_page_stands_alone_and_shows_nodes_that_were_left_behind(run, tmp_path):
+    run("--nodes", 4, "--report", tmp_path / "report.html", steady=[10, 100])
+    page = (tmp_path / "report.html").read_text()
+    assert 'd="M0 1000H0V875H1000V750H1000"' in page  # two of eight expected samples
+    assert not re.search(r"<script|https?:|url\(|src=", page)

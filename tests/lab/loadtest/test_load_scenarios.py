@@ -1,0 +1,159 @@
+"""The scenarios of `load-test`, with a few real nodes."""
+
+import json
+import signal
+import subprocess
+from pathlib import Path
+
+import jsonschema_rs
+import psutil
+import pytest
+from redis import Redis
+
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.cli import main
+from peerupgrade.cli.look_up.schema import schema_of
+from peerupgrade.errors import ExitCode
+from peerupgrade.lab.loadtest.scenarios import SCENARIOS
+from tests.lab.loadtest.running import COMMAND, LAUNCHER, load_test, with_code
+from tests.support.process import popen
+from tests.support.waiting import WAIT_S, wait_until
+
+HURRY = """
+from peerupgrade.lab.loadtest import crowd, scenario_run
+scenario_run._REST_S = 0.2
+"""
+AN_HOUR_AHEAD = """
+import os, time
+if os.environ.get("HOST") == "b":
+    time.monotonic = lambda real=time.monotonic: real() + 3600
+"""
+EARLY = """
+from peerupgrade import Node
+real = Node.is_active
+Node.is_active = lambda node, version: node.settings.name == "n0001" or real(node, version)
+"""
+AT_THE_ANNOUNCEMENT = """
+from peerupgrade.core.membership.following import Follower
+real, crowd._RAISE_S = Follower._acknowledge, 0
+def acknowledge(self, record):
+    if self._own.config.id == "n0001":
+        self._own.switch.operate(0.0, record.floor, 0)
+    return real(self, record)
+Follower._acknowledge = acknowledge
+from peerupgrade.adapters.redis.partitions import PartitionedStore
+import asyncio
+send = PartitionedStore.send_to_master
+PartitionedStore.send_to_master = lambda *a: asyncio.get_running_loop().call_later(0.2, send, *a)
+"""
+NEVER = """
+from peerupgrade.core.membership.following import Follower
+real, crowd._RAISE_S = Follower.switched, 0
+def switched(self, *details):
+    return [] if self._own.config.id == "n0001" and self._own.operating else real(self, *details)
+Follower.switched = switched
+"""
+
+
+@pytest.mark.asyncio
+async def test_all_scenarios_run_on_hosts_with_the_users_servers(tmp_path):
+    store, one, other = (EmbeddedServer(tmp_path / name, tcp=True) for name in "abc")
+    config, report = tmp_path / "node.toml", tmp_path / "report.html"
+    async with store, one, other:
+        config.write_text(
+            f'name = "real"\ncluster = "production"\nbake_s = 900\nlease_s = 200\n'
+            f'store = "{store.url}"\nlock_servers = ["{one.url}", "{other.url}"]\n'
+        )
+        found = load_test(
+            "--scenario all --nodes 4 --versions 1 --processes 1 --hosts a,b",
+            *("--launcher", LAUNCHER, "--config", config, "--report", report),
+            env=with_code(tmp_path, AN_HOUR_AHEAD + HURRY),
+        )
+        for server in (store, one, other):
+            with Redis.from_url(server.url) as client:
+                assert client.keys() == []
+                assert "cmdstat_pexpire" in client.info("commandstats")
+                password = client.get_connection_kwargs()["password"]
+                assert password not in json.dumps(found) + report.read_text()
+    jsonschema_rs.validate(schema_of("load-test scenario"), found)
+    assert found["conditions"]["clock_offsets_ms"]["b"] == pytest.approx(3_600_000, abs=1000)
+    assert [scenario["name"] for scenario in found["scenarios"]] == list(SCENARIOS)
+    for scenario in found["scenarios"]:
+        (measured,) = scenario["raises"]
+        assert [len(times) for times in measured["times_ms"].values()] == [3, 4, 4]
+        assert all(0 < times["max_ms"] < 60_000 for times in scenario["times"].values())
+        assert bool(measured["struck"]) == (scenario["name"] != "steady")
+    cut_off = found["scenarios"][3]["raises"][0]["times_ms"]
+    assert cut_off["confirmed"]["n0000"] > cut_off["switched"]["n0000"] + 500
+
+
+@pytest.mark.parametrize(
+    ("code", "violation"),
+    [
+        (EARLY, "n0001 switched to 1.1 too early."),
+        (AT_THE_ANNOUNCEMENT, "n0001 switched to 1.1 too early."),
+        (NEVER, "n0001 did not switch to 1.1."),
+    ],
+    ids=["before the last upgrade", "before the decision", "never"],
+)
+def test_a_node_that_switches_at_the_wrong_time_fails_the_run(tmp_path, code, violation):
+    env = with_code(tmp_path, HURRY + code)
+    found = load_test("--scenario steady --nodes 4", env=env, status=ExitCode.NOT_SETTLED)
+    assert violation in found["scenarios"][0]["violations"]
+
+
+@pytest.mark.parametrize("ending", ["Ctrl-C", "lost worker"])
+@pytest.mark.asyncio
+async def test_an_early_end_prints_what_was_measured_and_leaves_nothing(tmp_path, ending):
+    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
+        env, log = with_code(tmp_path, HURRY) | {"PEERUPGRADE_STORE": server.url}, tmp_path / "log"
+        words = "--nodes 4 --versions 100 --processes 1 --hosts a,b --launcher"
+        with log.open("w") as errors, Redis.from_url(server.url) as client:
+            client.set("theirs", 1)
+            command = [*COMMAND, *words.split(), LAUNCHER]
+            test = popen(command, env=env, stdout=subprocess.PIPE, stderr=errors, text=True)
+            wait_until(lambda: "upgrade 2 of" in log.read_text())
+            workers = psutil.Process(test.pid).children(recursive=True)
+            assert not any("redis:" in word for one in workers for word in one.cmdline())
+            (cluster,) = {key.decode().split("{")[1].split("}")[0] for key in client.keys("pu:*")}
+            state = Path("/var/tmp", f"peerupgrade-{cluster}")
+            assert state.exists()
+            test.send_signal(signal.SIGINT) if ending == "Ctrl-C" else workers[0].kill()
+            printed, _ = test.communicate(timeout=WAIT_S)
+            assert client.keys() == [b"theirs"]
+    assert test.returncode == (ExitCode.INTERRUPTED if ending == "Ctrl-C" else ExitCode.UNAVAILABLE)
+    assert "switched" in printed
+    assert "ended early" in printed
+    assert ending == "Ctrl-C" or "has lost the worker of n000" in log.read_text()
+    assert not state.exists()
+    assert not any(one.is_running() for one in workers)
+
+
+def test_hosts_that_cannot_take_part_are_named_before_the_store_is_used(capsys):
+    script = 'case {host} in old) echo 0.1.0;; gone) echo No route >&2; exit 255;; *) "$@";; esac'
+    options = ["--store", "redis://127.0.0.1:1", "--launcher", f"sh -c '{script}' sh"]
+    assert main(["load-test", "--hosts", "fine,old,gone", *options]) == ExitCode.UNAVAILABLE
+    said = " ".join(capsys.readouterr().err.split())
+    assert "host old has peerupgrade 0.1.0; host gone cannot run peerupgrade (No route)" in said
+    assert "fine" not in said
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("--scenario storm", "give steady, master-last"),
+        ("--scenario all --nodes 2", "give --nodes 3"),
+        ("--hosts a", "needs a store"),
+        ("--hosts a --launcher srun", "does not contain {host}"),
+        ("--launcher srun", "no host is named"),
+        ("--scenario steady --max-p99-ms churn=5", "names no scenario of this run"),
+        ("--max-p99-ms 5s", "not a positive number"),
+        ("--fail-if-slower", "add --baseline"),
+        ("--baseline /dev/null", "not the JSON of a run with scenarios"),
+        ("--report /", "it is a directory"),
+        ("--scenario all --picture a.svg", "use --report"),
+    ],
+)
+def test_wrong_options_are_refused_at_once(capsys, words, said):
+    assert main(["load-test", *words.split()]) == ExitCode.USAGE
+    assert said in " ".join(capsys.readouterr().err.split())
