@@ -1,6 +1,6 @@
 """Time of a raise, from the upgrade of the last node until all nodes have switched.
 
-All nodes except one are upgraded first. The measurement starts when the last one reports its new
+This is the load test's scenario `steady`. The measurement starts when the last one reports its new
 version to the store, and ends when the callback of every node has run. Up to twenty nodes each have
 their own process and all features; more nodes share processes and do not gossip.
 

@@ -1,4 +1,4 @@
-"""Worker process with real nodes that can also cause faults, and plain subscribers."""
+"""Worker process with real nodes that rollouts can upgrade, and plain subscribers."""
 
 from __future__ import annotations
 
@@ -6,98 +6,24 @@ import asyncio
 import gc
 import os
 import signal
-import tempfile
 import time
-from collections import defaultdict
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, field, replace
 from functools import partial
-from pathlib import Path
 
 from redis.asyncio import Redis
 
 from benchmarks.agents import memory_mib
 from benchmarks.shared_records import read_once, share_records
-from peerupgrade.adapters.ports import Bus, Store
-from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.api.metrics import metrics_text
-from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged
-from peerupgrade.core.messages.replies import Done, Reply
-from peerupgrade.core.messages.requests import Commit, Request
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
-from peerupgrade.lab.loadtest.marks import BusFilter, noted
-from peerupgrade.lab.loadtest.worker import NodeWorker, run_nodes
-from peerupgrade.runtime.driving.driver import Ports
+from peerupgrade.lab.loadtest.faults import FaultWorker
+from peerupgrade.lab.loadtest.marks import noted
+from peerupgrade.lab.loadtest.worker import run_nodes
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings
-
-
-@dataclass(slots=True)
-class Faults:
-    """Faults of one node.
-
-    Attributes:
-        ignored: version whose records are ignored if they arrive by pub/sub.
-        after: committed step -> function to call afterwards.
-    """
-
-    ignored: str = ""
-    after: dict[str, Callable[[], None]] = field(default_factory=dict)
-
-
-class FaultyStore:
-    """A store whose commits cause faults."""
-
-    def __init__(self, store: Store, faults: Faults) -> None:
-        self._store, self._faults = store, faults
-        self.history, self.refusal, self.aclose = store.history, store.refusal, store.aclose
-        self.send_to_master = store.send_to_master
-        self.read_notes, self.write_notes = store.read_notes, store.write_notes
-
-    async def call(self, request: Request) -> Reply:
-        """See `ports`."""
-        reply = await self._store.call(request)
-        if isinstance(request, Commit) and isinstance(reply, Done):
-            cause = self._faults.after.pop(request.kind, None)
-            if cause is not None:
-                cause()
-        return reply
-
-
-class DeafBus(BusFilter):
-    """Pub/sub that can ignore records."""
-
-    def __init__(self, bus: Bus, faults: Faults) -> None:
-        super().__init__(bus)
-        self._faults = faults
-
-    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
-        """See `BusFilter`."""
-        is_record = isinstance(message, RecordChanged)
-        if not is_record or str(message.record.acting) != self._faults.ignored:
-            receive(message)
-
-
-_FAULTS: defaultdict[str, Faults] = defaultdict(Faults)  # by the name of the node
-
-
-@asynccontextmanager
-async def _faulty(settings: Settings) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    async with noted(settings) as (ports, links):
-        faults = _FAULTS[settings.name]
-        store, bus = FaultyStore(ports.store, faults), DeafBus(ports.bus, faults)
-        yield replace(ports, store=store, bus=bus), links
-
-
-def ended_file(pid: int) -> Path:
-    """Return the file in which a process records when it received SIGTERM."""
-    return Path(tempfile.gettempdir(), f"peerupgrade-bench-ended-{pid}")
-
 
 STEPS = ("drain", "install", "verify", "undrain")
 
@@ -131,10 +57,8 @@ def _installing(settings: Settings, *, commands: bool, install_s: float) -> Agen
     return node
 
 
-class Worker(NodeWorker):
+class Worker(FaultWorker):
     """Operations of the process."""
-
-    connect = staticmethod(_faulty)
 
     def __init__(self) -> None:
         super().__init__()
@@ -146,12 +70,10 @@ class Worker(NodeWorker):
 
     def _on_sigterm(self) -> None:
         """Stop all nodes, which stay members that are away, then end the process."""
-        began_s = time.monotonic()
-        self._ending = asyncio.create_task(self._end(began_s))
+        self._ending = asyncio.create_task(self._end())
 
-    async def _end(self, began_s: float) -> None:
+    async def _end(self) -> None:
         await asyncio.gather(*(node.stop(leave=False) for node in self.nodes.values()))
-        ended_file(os.getpid()).write_text(str(began_s))
         os._exit(0)
 
     def make_node(self, settings: Settings) -> Node:
@@ -206,19 +128,6 @@ class Worker(NodeWorker):
     async def without_faults(self) -> int:
         """Spare the nodes that are made later the time that their faults take."""
         self.connect = noted
-        return 0
-
-    async def ignore_record(self, version: str) -> int:
-        """Ignore records of a version that arrive by pub/sub; "": ignore none."""
-        for name in self.nodes:
-            _FAULTS[name].ignored = version
-        return 0
-
-    async def after(self, step: str, kill: str, pid: int) -> int:
-        """Send a signal to a process as soon as a node here has committed a step."""
-        number = signal.Signals[kill]
-        for name in self.nodes:
-            _FAULTS[name].after = {step: partial(os.kill, pid, number)}
         return 0
 
     async def resign(self) -> float:

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from math import erfc, sqrt
 from pathlib import Path
 from typing import Any
 
 from benchmarks import pictures
 from benchmarks.frame import Benchmark, Figures, percentile
 from benchmarks.pictures import Samples
+from peerupgrade.lab.loadtest.baseline import chance
 
 _CHANCE = 0.01  # significance level
 _NOTABLE = 0.05  # smaller changes of the median are ignored
@@ -109,11 +109,3 @@ def _verdict(before: Sequence[float], after: Sequence[float]) -> str:
     if abs(new - old) < _NOTABLE * abs(old) or chance(before, after) >= _CHANCE:
         return "same"
     return "lower" if new < old else "higher"
-
-
-def chance(one: Sequence[float], other: Sequence[float]) -> float:
-    """Return the p-value of a Mann-Whitney test, by normal approximation."""
-    wins = sum((a > b) + 0.5 * (a == b) for a in one for b in other)
-    pairs = len(one) * len(other)
-    spread = sqrt(pairs * (len(one) + len(other) + 1) / 12)
-    return erfc(abs(wins - pairs / 2) / spread / sqrt(2))
