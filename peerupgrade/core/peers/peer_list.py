@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from math import inf
-from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -32,19 +31,18 @@ from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
     Input,
     MemberMessagesReceived,
+    PacketReceived,
     StoreReplied,
     TimerFired,
 )
-from peerupgrade.core.messages.packets import Heartbeat
+from peerupgrade.core.messages.packets import Table
 from peerupgrade.core.messages.replies import CheckInsRead, Reply, SnapshotRead
 from peerupgrade.core.messages.requests import ReadCheckIns, ReadSnapshot
-from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.peers.known_members import KnownMembers
 from peerupgrade.core.peers.peer import Peer, peer_by_gossip, peer_of
-
-_Sources: TypeAlias = tuple[Member, Heartbeat | None, bool, bool]  # the arguments of `peer_of`
 
 _PAUSE_S = 1.0  # after a failed read, and between two reads of check-ins
 _CHECK_INS_PER_S = 20_000  # the most that all nodes together read
@@ -65,7 +63,7 @@ class PeerList:
     peers: tuple[Peer, ...] | None = None
     has_read: bool = False
     _known: KnownMembers = field(init=False)
-    _described: dict[str, tuple[_Sources, Peer]] = field(default_factory=dict)
+    _places: dict[str, int] = field(default_factory=dict)  # of each name in `peers`
     _snapshot: Snapshot | None = None  # as it was last read
     _revision: int = 0  # of the last change of members that was applied
     _is_stale: bool = True  # whether all members must be read again
@@ -76,6 +74,8 @@ class PeerList:
     _offset_ms: int = 0  # of the store's clock from this node's
     _store_mark: tuple[object, ...] = ()
     _gossip_mark: tuple[object, ...] = ()
+    _digest: int = 0  # of the heartbeats
+    _changed: list[str] = field(default_factory=list)  # members with a new entry to describe
 
     def __post_init__(self) -> None:
         self._known = KnownMembers(self.membership.config.id)
@@ -87,10 +87,10 @@ class PeerList:
         store_mark = (view.identity, view.verified, view.verification) if view else ()
         if store_mark != self._store_mark:
             self._store_mark, self._is_stale, has_news = store_mark, True, True
-        gossip_mark = (roster.digest, roster.not_alive, self._store_works)
-        if not has_news and gossip_mark == self._gossip_mark:
+        gossip_mark = (roster.present, roster.not_alive, self._store_works)
+        if not has_news and gossip_mark == self._gossip_mark and self._amend(event):
             return []
-        self._gossip_mark = gossip_mark
+        self._gossip_mark, self._digest, self._changed = gossip_mark, roster.digest, []
         evidence = self._evidence(now)
         for name in [name for name in self._known.down_ms if name in evidence.answering]:
             del self._known.down_ms[name]
@@ -98,7 +98,7 @@ class PeerList:
         return self._read_when_due(now, evidence) if self._pending is None else []
 
     def _receive(self, now: float, event: Input) -> bool:
-        """Apply an input, and return False if it does not concern the list."""
+        """Apply an input, and return True if it may concern all peers, or the next read."""
         match event:
             case MemberMessagesReceived(messages):
                 return self._apply(messages)
@@ -120,16 +120,21 @@ class PeerList:
         changes = [message for message in messages if isinstance(message, MemberChanged)]
         if isinstance(self._pending, ReadSnapshot):
             self._received += changes
+        is_sweeping = False
         for change in changes:
             if change.members_revision <= self._revision:
                 continue
             self._is_stale |= change.members_revision > self._revision + 1
             self._revision = change.members_revision
+            old, new = self._known.members.get(change.id), change.member
+            is_sweeping |= self._is_stale or change.id in self._known.down_ms
+            is_sweeping |= old is None or new is None or old.membership is not new.membership
+            self._changed.append(change.id)
             if change.member is None:
                 self._known.remove(change.id)
             else:
                 self._known.put(change.member, self.membership.newest_record)
-        return bool(changes)
+        return is_sweeping
 
     # --- reading the store ------------------------------------------------------------------------
 
@@ -203,20 +208,38 @@ class PeerList:
 
     # --- the list ---------------------------------------------------------------------------------
 
+    def _amend(self, event: Input) -> bool:
+        """Update only the peers that an input is about; return False if that is not enough.
+
+        Every node hears every change, so a pass over all peers for each would be too slow.
+        """
+        names, digest = self._changed, self.witness.roster.digest
+        if digest != self._digest and isinstance(event, PacketReceived):
+            packet = event.packet
+            news = packet.heartbeats if isinstance(packet, Table) else packet.news
+            names = [heartbeat.id for heartbeat in news if heartbeat.id != self._known.own_name]
+        self._changed, self._digest = [], digest
+        for name in names:
+            if not self.peers or name not in self._known.members or name in self._known.down_ms:
+                return False
+            at, peer = self._places[name], self._peer(name)
+            if peer != self.peers[at]:
+                self.peers = (*self.peers[:at], peer, *self.peers[at + 1 :])
+        return True
+
+    def _peer(self, name: str) -> Peer:
+        known, heartbeat = self._known, self.witness.roster.heartbeats.get(name)
+        is_current = self._store_works and name not in known.forgotten
+        return peer_of(known.members[name], heartbeat, name in known.down_ms, is_current)
+
     def _describe(self) -> None:
         known, heard, store_works = self._known, self.witness.roster.heartbeats, self._store_works
-        before, self._described = self._described, {}
-        for name, member in known.members.items():
-            is_current = store_works and name not in known.forgotten
-            sources = (member, heard.get(name), name in known.down_ms, is_current)
-            last = before.get(name)
-            is_same = last is not None and last[0] == sources
-            self._described[name] = before[name] if is_same else (sources, peer_of(*sources))
-        peers = {name: peer for name, (_, peer) in self._described.items()}
+        peers = {name: self._peer(name) for name in known.members}
         if not store_works or (self._snapshot is not None and not self._snapshot.verified):
             for name in heard.keys() - peers.keys() - known.observers - {known.own_name}:
                 if self._snapshot is None or is_present(heard[name]):
                     peers[name] = peer_by_gossip(heard[name])
-        listed = tuple(peers[name] for name in sort_naturally(peers))
+        self._places = {name: at for at, name in enumerate(sort_naturally(peers))}
+        listed = tuple(peers[name] for name in self._places)
         if listed != self.peers and (listed or self._snapshot is not None):
             self.peers = listed
