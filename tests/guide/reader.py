@@ -167,10 +167,10 @@ class Reader:
     def _expect(self, command, expected):
         # Where a long line is wrapped depends on the names and times in it.
         pattern = r"\s+".join(map(re.escape, expected.split())).replace(r"\.\.\.", ".*")
-        wanted, printed = re.compile(pattern, re.DOTALL), ""
+        wanted = re.compile(pattern, re.DOTALL)
 
         if _QUESTIONS.match(command):
-            until_s = time.monotonic() + _COMMAND_S
+            until_s, printed = time.monotonic() + _COMMAND_S, self._type(command)
             while not wanted.fullmatch(printed.strip()) and time.monotonic() < until_s:
                 time.sleep(_AGAIN_S)
                 printed = self._type(command)
