@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 import textwrap
@@ -49,9 +50,9 @@ def scenario_names(given: Sequence[str]) -> list[str]:
 
 
 def node_settings(config: Path | None, store: str) -> Settings:
-    """Read the settings of the nodes. No file is used unless it is named."""
+    """Read the settings of the nodes as an agent does, but from a file only if it is named."""
     options = {"store": store} if store else {}
-    return settings_of(read_configuration(options, str(config)).node if config else options)
+    return settings_of(read_configuration(options, str(config or os.devnull)).node)
 
 
 def run(plan: Plan, reporting: Reporting) -> int:
@@ -63,6 +64,10 @@ def run(plan: Plan, reporting: Reporting) -> int:
     results = plan.empty_results()
     try:
         run_with_progress(lambda progress: run_scenarios(plan, results, progress))
+    except KeyboardInterrupt:
+        if not results.scenarios:
+            print_message("no raise had been measured yet, so there are no results")
+        raise
     finally:
         if results.scenarios:
             _show(results, baseline, reporting)
@@ -100,12 +105,20 @@ def _show(results: ScenarioResults, baseline: ScenarioResults | None, reporting:
     if baseline is not None:
         compare(baseline, results)
         verdicts += summary.comparison(results, baseline)
-    if reporting.as_json:
+    try:
+        _print(results, verdicts, as_json=reporting.as_json)
+    finally:  # neither a closed pipe nor a full disk may lose both forms of the results
+        if reporting.report is not None:
+            write_file(reporting.report, page(results, baseline).encode(), "report")
+
+
+def _print(results: ScenarioResults, verdicts: Sequence[str], *, as_json: bool) -> None:
+    if as_json:
         print_value(results)
         for sentence in verdicts:
             print_message(sentence)
     else:
-        print(summary.TITLE)
+        print(summary.headline(results.conditions), summary.TITLE, sep="\n")
         print_table([heading.upper() for heading in summary.HEADINGS], summary.rows(results))
         is_unicode = (sys.stdout.encoding or "").lower().startswith("utf")
         bars = summary.histogram(results) if is_unicode else summary.histogram(results, " .:#")
@@ -113,8 +126,6 @@ def _show(results: ScenarioResults, baseline: ScenarioResults | None, reporting:
         _print_sentences([*summary.store_load(results), *summary.caveats(results)])
         _print_sentences(verdicts)
     sys.stdout.flush()
-    if reporting.report is not None:
-        write_file(reporting.report, page(results, baseline).encode(), "report")
 
 
 def _print_sentences(sentences: Iterable[str]) -> None:

@@ -164,6 +164,8 @@ def _limits(words: Sequence[str] | None, scenarios: Sequence[str]) -> dict[str, 
     limits = {}
     for word in words or ():
         name, _, number = word.rpartition("=")
+        if name in limits:
+            raise ConfigError(f"the limit {word!r} contradicts an earlier one", hint="remove one")
         try:
             limits[name] = float(number)
         except ValueError:

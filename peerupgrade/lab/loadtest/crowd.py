@@ -177,7 +177,10 @@ class Crowd:
             async with asyncio.timeout(_FORMED_S + each_s * len(self.names)):
                 yield
         except TimeoutError:
-            raise RuntimeError(f"not all of {len(self.names)} nodes {what} in time") from None
+            silent = (f"{one.names[0]} on {one.host}" for one in self.workers if one.owes_answer)
+            awaited = "".join(f"; the worker of {worker} has not answered" for worker in silent)
+            late = f"not all of {len(self.names)} nodes {what} in time"
+            raise RuntimeError(late + awaited) from None
 
 
 @asynccontextmanager

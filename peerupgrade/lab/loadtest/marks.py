@@ -38,6 +38,7 @@ class NodeTimes:
             "confirmed", by version and event name.
         claimed_s: When the node last became master.
         admitted_s: When the node was last admitted.
+        lacks_replicas: Whether the store's replicas have failed to confirm its last decision.
         calls: The number of requests to the store, by kind.
     """
 
@@ -45,6 +46,7 @@ class NodeTimes:
         self.marks: defaultdict[str, dict[str, float]] = defaultdict(dict)
         self.claimed_s = 0.0
         self.admitted_s = 0.0
+        self.lacks_replicas = False
         self.calls: Counter[str] = Counter()
 
     def mark(self, version: Version | str | None, what: str) -> None:
@@ -95,6 +97,7 @@ class NotedStore(StoreFilter):
                 reply = await self._store.call(request)
                 if isinstance(reply, Done):
                     notes.mark(record.floor, f"committed {kind}")
+                    notes.lacks_replicas = not reply.durable
             case Report(operating=operating):
                 reply = await self._store.call(request)
                 if isinstance(reply, Done):

@@ -47,6 +47,7 @@ class WorkerProcess:
     def __init__(self, module: str, names: Sequence[str], host: Host = THIS_MACHINE) -> None:
         self.module, self.names, self.host = module, list(names), host
         self.offset_s = self.error_s = 0.0
+        self.owes_answer = False
         self.process: asyncio.subprocess.Process
         self._asking = asyncio.Lock()
 
@@ -70,6 +71,7 @@ class WorkerProcess:
         assert stdin is not None
         assert stdout is not None
         async with self._asking:
+            self.owes_answer = True
             stdin.write(json.dumps({"do": do, **what}).encode() + b"\n")
             with suppress(TimeoutError):
                 async with asyncio.timeout(_ANSWER_S + _ANSWER_EACH_S * len(self.names)):
@@ -79,9 +81,16 @@ class WorkerProcess:
             raise UnavailableError(
                 f"the load test has lost the worker of {self.names[0]} on {self.host}",
                 hint="see any message above, and check the memory of that machine"
-                + (", and that the launcher passes standard input on" if self.host.name else ""),
+                + (
+                    ", the network, and that the launcher passes input on" if self.host.name else ""
+                ),
             )
-        reply = json.loads(line)
+        reply, self.owes_answer = json.loads(line), False
+        if "do" in reply:
+            raise UnavailableError(
+                f"the launcher for host {self.host} echoes its input, as a terminal does",
+                hint="remove its option -t",
+            )
         if "error" in reply:
             where = f"on host {self.host}, " if self.host.name else ""
             raise UnavailableError(where + reply["error"], hint=reply["hint"])

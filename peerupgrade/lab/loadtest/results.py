@@ -5,10 +5,11 @@ from __future__ import annotations
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from math import ceil
+from math import ceil, inf
 from typing import Literal
 
 MOMENTS = ("heard", "switched", "confirmed")
+_NOTABLE_MS = 25.0  # even a few nodes compute for most of a raise, but not for so long
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +104,9 @@ class ScenarioResult:
         self.times = {
             moment: Times.of(samples) for moment in MOMENTS if (samples := self.samples_ms(moment))
         }
-        slowest_ms = sum(self.slowest_ms("switched"))
-        self.is_machine_bound = 0 < slowest_ms < 2 * sum(one.busy_ms for one in self.raises)
+        busy_ms = statistics.median(one.busy_ms for one in self.raises)
+        slowest_ms = statistics.median(self.slowest_ms("switched") or [inf])
+        self.is_machine_bound = busy_ms > max(slowest_ms / 2, _NOTABLE_MS)
 
     def samples_ms(self, moment: str) -> list[float]:
         """Return the time of each node in each raise."""
@@ -149,10 +151,14 @@ class Conditions:
 
 @dataclass(slots=True)
 class ScenarioResults:
-    """The results of a run. `is_complete` is false if it was interrupted, or has lost a worker."""
+    """The results of a run. `is_complete` is false if it was interrupted, or has lost a worker.
+
+    `warnings` are those of `peerupgrade doctor` about the user's servers.
+    """
 
     conditions: Conditions
     is_complete: bool = False
+    warnings: list[str] = field(default_factory=list)
     store_at_rest: StoreLoad | None = None
     scenarios: list[ScenarioResult] = field(default_factory=list)
 

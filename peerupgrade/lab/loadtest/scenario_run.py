@@ -115,10 +115,13 @@ async def _run_scenario(
     shares = [names[:apart], *shared(names[apart:], plan.processes * len(plan.hosts))]
     async with workers(WORKER, shares, plan.hosts) as made:
         crowd, result = Crowd(names, made, place), ScenarioResult(scenario.name)
-        await form(crowd, whole=True, **plan.node_settings)
+        # With an HTTP interface, the user's other commands would find these nodes.
+        await form(crowd, whole=True, listen="", **plan.node_settings)
         tell("waiting until they have found each other by gossip", 0)
         await crowd.gossip_agrees()
         if not results.scenarios:
+            if place.server is None:
+                results.warnings = await made[-1].ask("doctor")
             tell("measuring the store at rest", 0)
             results.store_at_rest = await _at_rest(place)
         for number in range(1, plan.versions + 1):

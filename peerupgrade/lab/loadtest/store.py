@@ -31,6 +31,7 @@ _CONNECTIONS_MAX = 20_000
 _PINGS = 9
 _SECTIONS = ("clients", "memory", "cpu", "stats")
 _LOCK_TRIES = 20
+_CLEAN_TRIES = 6
 _TIMEOUT_S = 10.0
 _MEMORY = "/dev/shm"  # noqa: S108 - temporary directories are made in it
 _DISK = "/var/tmp"  # noqa: S108 - unlike /tmp, it is kept on a disk by convention
@@ -189,21 +190,26 @@ class StorePlace:
     async def clean(self) -> None:
         """Delete all keys of the load test from the store, or log which ones are left."""
         pattern = f"pu:{{{self.mark}*"
+        for tries_left in reversed(range(_CLEAN_TRIES)):  # a failover may have ended the test
+            try:
+                await self._delete(pattern)
+            except PeerUpgradeError as error:
+                if tries_left:
+                    await asyncio.sleep(1.0)
+                    continue
+                left = "the keys '%s' are left in the store; delete them later: %s"
+                _log.warning(left, pattern, error.message)
+            return
+
+    async def _delete(self, pattern: str) -> None:
         cursor = "0"
-        try:
-            async with self.connection("delete the keys of the test") as connection:
-                while True:
-                    cursor, keys = await connection.ask(
-                        "SCAN", cursor, "MATCH", pattern, "COUNT", 1000
-                    )
-                    if keys:
-                        await connection.ask("UNLINK", *keys)
-                    if cursor == "0":
-                        return
-        except PeerUpgradeError as error:
-            _log.warning(
-                "the keys '%s' are left in the store; delete them later: %s", pattern, error.message
-            )
+        async with self.connection("delete the keys of the test") as connection:
+            while True:
+                cursor, keys = await connection.ask("SCAN", cursor, "MATCH", pattern, "COUNT", 1000)
+                if keys:
+                    await connection.ask("UNLINK", *keys)
+                if cursor == "0":
+                    return
 
 
 async def _info(connection: StoreConnection) -> str:

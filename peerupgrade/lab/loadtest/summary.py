@@ -18,7 +18,14 @@ from peerupgrade.lab.loadtest.scenarios import SCENARIOS
 
 TITLE = "Milliseconds from the upgrade of the last node, for every node in every raise"
 HEADINGS = ("scenario", "until", "median", "p90", "p99", "max", "samples")
-_COMPARED = ("nodes", "processes", "hosts", "store", "settings", "state_in_memory")
+_UNCOMPARED = ("began", "round trip to the store")
+
+
+def headline(conditions: Conditions) -> str:
+    """Say what was tested."""
+    store, settings = conditions.store or "a temporary store", conditions.settings
+    leases = f"lock_ttl_s {settings['lock_ttl_s']}, lease_s {settings['lease_s']}"
+    return f"{conditions.nodes:,} nodes with gossip on {store} ({leases})"
 
 
 def rows(results: ScenarioResults) -> Iterator[tuple[str, ...]]:
@@ -94,6 +101,8 @@ def histogram(results: ScenarioResults, blocks: str = " ▁▂▃▄▅▆▇█
 
 def verdicts(results: ScenarioResults) -> Iterator[str]:
     """Yield what the checks have seen in each scenario."""
+    if not results.is_complete:
+        yield "INCOMPLETE: the test ended early. This is only what it had measured by then."
     for scenario in results.scenarios:
         if scenario.violations:
             yield f"{scenario.name} FAILED: {' '.join([*scenario.violations, *scenario.exceeded])}"
@@ -103,8 +112,6 @@ def verdicts(results: ScenarioResults) -> Iterator[str]:
             struck = sum(len(one.struck) for one in scenario.raises)
             seen += f" A node was {fault} {counted(struck, 'time')}."
         yield " ".join([f"{scenario.name}: {seen}", *scenario.exceeded])
-    if not results.is_complete:
-        yield "The test ended early, so this is only what it had measured by then."
 
 
 def store_load(results: ScenarioResults) -> Iterator[str]:
@@ -131,10 +138,12 @@ def _load_text(load: StoreLoad) -> str:
 def caveats(results: ScenarioResults) -> Iterator[str]:
     """Yield what the figures are worth."""
     conditions = results.conditions
+    for warning in results.warnings:
+        yield f"A warning about the {warning}."
     if bound := [one.name for one in results.scenarios if one.is_machine_bound]:
         yield (
             f"The test's own processors were the bottleneck in {', '.join(bound)}: for most of a"
-            " raise, nodes computed or waited for each other. The checks hold, but nodes with"
+            " raise, nodes computed or waited for each other. Nodes with"
             " machines of their own are faster, and load the store in a shorter burst. To get"
             " closer to that, use more --hosts."
         )
@@ -149,9 +158,10 @@ def caveats(results: ScenarioResults) -> Iterator[str]:
 
 def comparison(results: ScenarioResults, baseline: ScenarioResults) -> Iterator[str]:
     """Yield the differences from a baseline that exceed the noise."""
-    then, now = baseline.conditions, results.conditions
-    if other := [name for name in _COMPARED if getattr(then, name) != getattr(now, name)]:
-        yield f"The baseline ran under other conditions: {', '.join(other)}."
+    then, now = (dict(condition_rows(run.conditions)) for run in (baseline, results))
+    for name, value in now.items():
+        if name not in _UNCOMPARED and then.get(name) != value:
+            yield f"The baseline differs in {name}: {then.get(name, 'none')} instead of {value}."
     for scenario in results.scenarios:
         yield f"{scenario.name} against the baseline: {_differences(scenario)}."
 

@@ -80,7 +80,7 @@ async def upgrade(crowd: Crowd, version: str, scenario: Scenario, *, leads: bool
     violations = [f"{_named(early)} switched to {version} too early."] if early else []
     violations += _left_behind(crowd, marks, version)
     if not has_ended:
-        why = await crowd.worker_of(last).ask("why")
+        why = " ".join(filter(None, dict.fromkeys(await crowd.ask("why"))))
         violations.append(f"The test gave up after {crowd.patience_s:.0f} s. {why}".strip())
     elif scenario.struck and not any("struck" in of_node for of_node in marks.values()):
         violations.append(f"The raise to {version} proves nothing: no node was {scenario.struck}.")

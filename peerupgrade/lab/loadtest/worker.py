@@ -158,9 +158,18 @@ class NodeWorker:
 
     async def why(self) -> str:
         """Return what the cluster itself names as the reasons for which the upgrade waits."""
+        if any(NOTES[name].lacks_replicas for name in self.nodes):
+            return "The store's replicas do not confirm the master's decisions; see min_replicas."
+        if self._last not in self.nodes:
+            return ""
         report = await self.nodes[self._last].operations.report()
         reasons = "; ".join(blocker.evidence for blocker in report.blockers[:3])
         return f"The cluster says: {reasons}." if reasons else ""
+
+    async def doctor(self) -> list[str]:
+        """Return what `peerupgrade doctor` finds wrong with the servers."""
+        findings = await next(iter(self.nodes.values())).operations.doctor()
+        return [f"{one.subject}: {one.text}" for one in findings if one.level != "ok"]
 
     async def clock_s(self) -> float:
         """Return the time on the monotonic clock."""

@@ -107,6 +107,7 @@ def test_a_node_that_switches_at_the_wrong_time_fails_the_run(tmp_path, code, vi
 async def test_an_early_end_prints_what_was_measured_and_leaves_nothing(tmp_path, ending):
     async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
         env, log = with_code(tmp_path, HURRY) | {"PEERUPGRADE_STORE": server.url}, tmp_path / "log"
+        env["XDG_RUNTIME_DIR"] = str(tmp_path)
         words = "--nodes 4 --versions 100 --processes 1 --hosts a,b --launcher"
         with log.open("w") as errors, Redis.from_url(server.url) as client:
             client.set("theirs", 1)
@@ -118,6 +119,7 @@ async def test_an_early_end_prints_what_was_measured_and_leaves_nothing(tmp_path
             (cluster,) = {key.decode().split("{")[1].split("}")[0] for key in client.keys("pu:*")}
             state = Path("/var/tmp", f"peerupgrade-{cluster}")
             assert state.exists()
+            assert not list(tmp_path.rglob(f"*@{cluster}*")), "other commands would find the nodes"
             test.send_signal(signal.SIGINT) if ending == "Ctrl-C" else workers[0].kill()
             printed, _ = test.communicate(timeout=WAIT_S)
             assert client.keys() == [b"theirs"]
@@ -149,6 +151,7 @@ def test_hosts_that_cannot_take_part_are_named_before_the_store_is_used(capsys):
         ("--scenario steady --max-p99-ms churn=5", "names no scenario of this run"),
         ("--max-p99-ms 5s", "not a positive number"),
         ("--fail-if-slower", "add --baseline"),
+        ("--max-p99-ms 1 --max-p99-ms 9000", "contradicts an earlier one"),
         ("--baseline /dev/null", "not the JSON of a run with scenarios"),
         ("--report /", "it is a directory"),
         ("--scenario all --picture a.svg", "use --report"),
@@ -157,3 +160,9 @@ def test_hosts_that_cannot_take_part_are_named_before_the_store_is_used(capsys):
 def test_wrong_options_are_refused_at_once(capsys, words, said):
     assert main(["load-test", *words.split()]) == ExitCode.USAGE
     assert said in " ".join(capsys.readouterr().err.split())
+
+
+def test_missing_replicas_are_named_as_the_reason(tmp_path):
+    env = with_code(tmp_path, f"{HURRY}crowd._RAISE_S = 0") | {"PEERUPGRADE_MIN_REPLICAS": "1"}
+    found = load_test("--scenario steady --nodes 3", env=env, status=ExitCode.NOT_SETTLED)
+    assert "see min_replicas" in found["scenarios"][0]["violations"][-1]
