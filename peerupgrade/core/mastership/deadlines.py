@@ -11,6 +11,7 @@ from peerupgrade.core.raising.schema_bake import schema_deadlines_ms
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.ending import nodes_to_return
+from peerupgrade.core.rollout.gathering import gathers_until_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import (
@@ -48,6 +49,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         moments += [may_begin_at_ms(record, record.rollout, now_ms), bakes_until_ms(snapshot)]
         moments += [node.expected_until_ms for node in nodes_to_return(snapshot, now_ms)]
         moments += [stage_ends_at_ms(snapshot), probation_ends_at_ms(record)]
+        moments.append(gathers_until_ms(snapshot))
         moments += [
             judged_at_ms(record.rollout, member) for member, _ in failed_after_upgrade(snapshot)
         ]

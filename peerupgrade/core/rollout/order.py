@@ -43,8 +43,6 @@ from peerupgrade.core.rollout.members import (
 from peerupgrade.core.rollout.preparation import due_to_prepare, is_available
 from peerupgrade.core.rollout.timing import may_begin_at_ms, recovers_until_ms, soaks_until_ms
 
-_TOGETHER_MAX = 50  # nodes that are taken down by one commit, which every node receives
-
 
 def next_members(
     snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE
@@ -70,10 +68,8 @@ def _next_members(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[M
     batch, down = [first], {*known, first.id}
     for member in () if _goes_alone(record, first) else companions(record, first, candidates):
         counts_down = down - {member.id} if is_below_acting(record, member) else down
-        if (
-            len(batch) == _TOGETHER_MAX
-            or len(counts_down) >= budget
-            or _budget_kind(record, member) != _budget_kind(record, first)
+        if len(counts_down) >= budget or _budget_kind(record, member) != _budget_kind(
+            record, first
         ):
             break
         batch.append(member)

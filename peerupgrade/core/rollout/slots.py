@@ -17,6 +17,7 @@ from peerupgrade.core.model.rollout import Turn
 from peerupgrade.core.model.service import is_unconfirmed
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.rollout.budget import members_down_in_store, rollout_budget, slot_budget
+from peerupgrade.core.rollout.gathering import gathers_until_ms
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.turns import goes_down, is_over
 
@@ -40,10 +41,12 @@ def slot_request(
     turns = {turn.node: turn for turn in rollout.turns} if rollout is not None else {}
     mine = slot_owner(rollout.id) if rollout is not None else ""
     following = {member.id for member in members}
+    is_gathering = now_ms < gathers_until_ms(snapshot)
     returned = [
         request
         for slot in snapshot.slots.values()
         if not (slot.id in following and slot.by == mine)
+        and not (is_gathering and slot.id in turns)
         and (request := _return_request(snapshot, turns.get(slot.id), slot)) is not None
     ]
     if returned:

@@ -9,7 +9,7 @@ so the next master can continue at any point.
 
     take slot -> give turn -> (the member is upgraded) -> return slot -> end turn
 
-If the same step is due for several members, one request does it for all of them.
+If the same step is due for several members, one request does it for all of them; see `gathering`.
 
 Before the first turn, the members get the release ready, as by a download; see `preparation`.
 
