@@ -17,6 +17,7 @@ from typing import Any, TypeVar, cast, get_args, get_type_hints
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from peerupgrade.core.messages import broadcasts
 from peerupgrade.core.messages.effects import PersistedState
@@ -164,28 +165,32 @@ def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
     return msgspec.json.encode({**_flat(message), "kind": "floor_acknowledged"})
 
 
-def _flat(value: object) -> dict[str, str]:
+def _flat(value: Struct) -> dict[str, str]:
     """Convert a struct that contains neither a cluster record nor a member."""
     return cast("dict[str, str]", _to_fields(value))
 
 
-def _to_fields(value: object) -> _Fields:
-    fields: _Fields = {}
-    kind: type = type(value)
-    for name, key_name in _key_names(kind).items():
-        item = getattr(value, name)
-        if key_name:
-            fields[name] = item.text if item else ""
-            fields[key_name] = item.key if item else ""
-        elif item is None or item is False:  # most fields need no call, which matters in a raise
-            fields[name] = ""
-        elif type(item) is int:
+def _to_fields(value: Struct) -> _Fields:
+    fields: dict[str, Any] = asdict(value)
+    for name, key_name in _version_fields(type(value)):
+        version = fields[name]
+        fields[name], fields[key_name] = (version.text, version.key) if version else ("", "")
+    for name, item in fields.items():
+        kind = type(item)
+        if kind is int:  # most fields need no call, which matters in a raise
             fields[name] = str(item)
-        elif type(item) is str and item.isascii():
-            fields[name] = item
-        else:
+        elif item is None or item is False:
+            fields[name] = ""
+        elif kind is tuple:
+            fields[name] = msgspec.json.encode(item).decode() if item else "[]"
+        elif kind is not str or not item.isascii():
             fields[name] = _to_field(item)
     return fields
+
+
+@cache
+def _version_fields(kind: type) -> tuple[tuple[str, str], ...]:
+    return tuple((name, key_name) for name, key_name in _key_names(kind).items() if key_name)
 
 
 def _to_field(item: object) -> str | dict[str, str]:

@@ -209,8 +209,12 @@ class NodeConditions:
         The same reason is logged only once.
         """
         membership, trouble = self._core.membership, ""
+        if membership.operating is not None:
+            self._troubles.clear()
+            self._notice.end()
+            return
         config = membership.config
-        if membership.operating is None and config.joins and config.has_own_program:
+        if config.joins and config.has_own_program:
             if config.ephemeral and membership.refusal is not None and is_held_out(membership):
                 trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
                 record = membership.refusal.view.record
@@ -222,13 +226,11 @@ class NodeConditions:
                 trouble = f"serves without its store: {membership.store_failure}"
         # The failure of a store names the request, and a full store answers some requests.
         kind = trouble.partition(":")[0] if membership.store_failure else trouble
-        if membership.operating is not None:
-            self._troubles.clear()
-        elif trouble and kind not in self._troubles and not self.is_stopping:
+        if trouble and kind not in self._troubles and not self.is_stopping:
             self._troubles.add(kind)
             _log.warning("%s %s", config.id, trouble)
         self._log_advice()
-        if membership.operating is None and config.joins and not (trouble or self.is_stopping):
+        if config.joins and not (trouble or self.is_stopping):
             self._notice.check(self._ports.clock.now_s())
         else:
             self._notice.end()
