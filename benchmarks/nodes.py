@@ -12,7 +12,6 @@ from functools import partial
 from redis.asyncio import Redis
 
 from benchmarks.agents import memory_mib
-from benchmarks.shared_records import read_once, share_records
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.core.model.rollout_options import Strategy
@@ -34,7 +33,7 @@ def _installing(settings: Settings, *, commands: bool, install_s: float) -> Agen
     Its steps are commands that do nothing, or only the installation, which takes `install_s`.
     """
     node, installed = (
-        AgentNode(settings, connect=partial(noted, read=read_once)),
+        AgentNode(settings, connect=noted),
         settings.installed,
     )
 
@@ -82,7 +81,6 @@ class Worker(FaultWorker):
 
     async def install_by_rollouts(self, commands: bool, install_s: float = 0.0) -> int:
         """Let rollouts upgrade the nodes that are made later; see `_installing`."""
-        share_records()
         self._make_node = partial(_installing, commands=commands, install_s=install_s)
         return 0
 

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Protocol, TypeAlias
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.adapters.memory_store import execute
+from peerupgrade.adapters.memory_store import acknowledge, execute
 from peerupgrade.adapters.memory_store.lock import execute_lock
 from peerupgrade.adapters.memory_store.state import LockState, StoreState, snapshot
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
@@ -133,6 +133,12 @@ class MemoryCluster:
         self._deliver(receive, Subscribed())
         return lambda: self._subscribers.remove(subscriber)
 
+    def acknowledge(self, message: FloorAcknowledged) -> None:
+        """Give a member's acknowledgement of a floor to the store and the master."""
+        if not self.down and (due := acknowledge(self.state, message, self._now_ms())):
+            self.execute(due)
+        self.publish([message])
+
     def publish(self, messages: Sequence[Broadcast]) -> None:
         """Broadcast messages to their subscribers; do nothing while the store is down."""
         if self.down:
@@ -172,8 +178,8 @@ class Server(Protocol):
         """Acquire, extend or release the master's election lock on the server at `index`."""
         ...
 
-    def publish(self, messages: Sequence[Broadcast]) -> None:
-        """Send messages to the subscribers of their channel."""
+    def acknowledge(self, message: FloorAcknowledged) -> None:
+        """Give a member's acknowledgement of a floor to the store and the master."""
         ...
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
@@ -197,7 +203,7 @@ class MemoryStore:
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
         """Tell the master that this member knows that the acting version is about to rise."""
-        self._cluster.publish([message])
+        self._cluster.acknowledge(message)
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the cluster's history, newest first, with ids.

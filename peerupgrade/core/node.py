@@ -81,7 +81,17 @@ from peerupgrade.core.messages.inputs import (
     WatchPeers,
 )
 from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, Table, fitting_labels
-from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done, Failed, Unverified
+from peerupgrade.core.messages.replies import (
+    Admitted,
+    Attached,
+    Claimed,
+    Conflict,
+    Done,
+    Failed,
+    Reply,
+    SnapshotRead,
+    Unverified,
+)
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.checks import Check
@@ -95,6 +105,7 @@ from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 
 _GOSSIP_READ_S = 1.0  # minimum time between reads of the store that gossip causes
+_CONFIRMED_S = 0.5  # how long the members normally need to confirm a raise, at most
 _MEMBERSHIP_TIMERS: dict[Timer, Callable[[Session, float], list[Effect]]] = {
     Timer.RETRY_STORE: Session.read_again,
     Timer.RETRY_SWITCH: lambda session, now: session.follower.retry_switch(now),
@@ -618,21 +629,33 @@ class NodeCore:
             news = replace(self._heartbeat(me.address), operating=me.operating)
             return gossip.update_own(now, news)
         effects: list[Effect] = []
-        config = membership.config
         state = (
-            membership.newest_incarnation,
-            config,
             membership.operating,
+            membership.newest_incarnation,
+            membership.config,
             membership.member_state,
             process.announced,
         )
-        if state != self._gossiped_state:
+        if state != self._gossiped_state and not self._can_gossip_wait(now, state):
             self._gossiped_state = state
             effects += gossip.update_own(now, self._heartbeat(gossip.config.address))
         record = membership.record_for_gossip
         if record is not gossip.record and record is not None and _replaces(record, gossip.record):
-            effects += gossip.record_applied(now, record, master=False)
+            is_own = record.epoch == self.master.epoch and record.has_just_moved
+            effects += gossip.record_applied(now, record, master=is_own)
         return effects
+
+    def _can_gossip_wait(self, now: float, state: tuple[object, ...]) -> bool:
+        """True if the only news is a switch of versions, which others have yet to confirm.
+
+        Every node has that news at the same moment, and passes on that of all others. This would
+        delay the confirmations, so it waits for them, though not for a slow node.
+        """
+        told, record = self._gossiped_state, self.membership.record
+        if state[1:] != told[1:] or None in (state[0], told[0]) or record is None:
+            return False
+        is_recent = now < self.membership.switch.operates_since_s + _CONFIRMED_S
+        return is_recent and not record.is_settled
 
     def _heartbeat(self, address: str) -> Heartbeat:
         config = self.membership.config
@@ -684,7 +707,7 @@ class NodeCore:
 
     def _master_replied(self, now: float, event: StoreReplied) -> list[Effect]:
         effects = self.master.replied(now, event.call, event.reply)
-        record = event.reply.view.record if isinstance(event.reply, Done) else None
+        record = _decided_in(event.reply)
         if self.gossip is None or record is None or not self.membership.accepts_record(record):
             return effects
         if _replaces(record, self.gossip.record):
@@ -696,6 +719,19 @@ class NodeCore:
     def member_state(self) -> MembershipState | None:
         """Whether this node serves, is on standby or is away; None while it is not registered."""
         return self.membership.member_state if self.membership.registered else None
+
+
+def _decided_in(reply: Reply) -> ClusterRecord | None:
+    """Return the record in a reply to the master, if the master has decided on it."""
+    match reply:
+        case Done(view=view):
+            return view.record
+        # A raise that was sent ahead has no reply of its own, and its broadcast may be lost.
+        case Conflict(view=found) | SnapshotRead(snapshot=found):
+            # mutant: R73 gossip
+            return found.record if found.record and found.record.has_just_moved else None
+        case _:
+            return None
 
 
 def _replaces(record: ClusterRecord, known: ClusterRecord | None) -> bool:

@@ -12,14 +12,14 @@ import os
 import selectors
 import sys
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from importlib import import_module
 from itertools import count
 from multiprocessing.connection import Connection
 from typing import Any
 
 from peerupgrade.adapters.memory_store.state import StoreState
-from peerupgrade.core.messages.broadcasts import Broadcast
+from peerupgrade.core.messages.broadcasts import Broadcast, FloorAcknowledged
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Reply
@@ -60,8 +60,8 @@ class _Store:
         reply: LockReply = self._ask("execute_lock", index, request)
         return reply
 
-    def publish(self, messages: Sequence[Broadcast]) -> None:
-        self._ask("publish", messages)
+    def acknowledge(self, message: FloorAcknowledged) -> None:
+        self._ask("acknowledge", message)
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
         number = next(self._numbers)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from peerupgrade.adapters.memory import (
     MemoryBus,
@@ -17,6 +17,7 @@ from peerupgrade.adapters.memory import (
 from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
+    FloorAcknowledged,
     Subscribed,
 )
 from peerupgrade.core.messages.locks import LockReply, LockRequest
@@ -73,10 +74,10 @@ class MemoryConnection:
             return LockReply(False, answered=False)
         return self._cluster.execute_lock(index, request)
 
-    def publish(self, messages: Sequence[Broadcast]) -> None:
-        """Send messages to the subscribers of their channel."""
+    def acknowledge(self, message: FloorAcknowledged) -> None:
+        """Give a member's acknowledgement of a floor to the store and the master."""
         if not self._is_cut:
-            self._cluster.publish(messages)
+            self._cluster.acknowledge(message)
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
         """Subscribe to the store's broadcasts, and return a function that unsubscribes.

@@ -23,7 +23,7 @@ from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.broadcasts import (
     MasterHeartbeat,
-    MemberChanged,
+    MemberMessage,
     MemberReplaced,
     Subscribed,
 )
@@ -254,10 +254,10 @@ class Stage:
 
     async def compare(self, heard):
         record, members = await self.side.published()
-        told = [h for h in heard if not isinstance(h, MemberChanged)]
+        told = [h for h in heard if not isinstance(h, MemberMessage)]
         assert self.plain(_for_a(record)) == [self.modelled(h) for h in _for_a(told)]
         assert self.plain(members) == [
-            self.modelled(h) for h in heard if isinstance(h, MemberChanged)
+            self.modelled(h) for h in heard if isinstance(h, MemberMessage)
         ]
         everything = await self.side.store.call(ReadSnapshot())
         expected, _ = execute(self.state, ReadSnapshot(), clock_ms(), SELF)

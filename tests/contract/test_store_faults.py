@@ -18,6 +18,7 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.store import RedisStore
+from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import AcquireLock
 from peerupgrade.core.messages.replies import (
     Admitted,
@@ -580,3 +581,42 @@ async def test_a_store_in_memory_fails_the_same_way():
     assert (await store.call(ReadRecord())).record is None
     member = saved.members["a"]
     assert isinstance(await store.call(Attach(member, ClusterRecord("g"), 0)), Attached)
+
+
+async def acting_after_a_raise_ahead(url, name, store):
+    """Commit a floor with its raise, acknowledge it, and return the acting version."""
+    await store.call((await become_master(url, name, store))[0])
+    read = await store.call(ReadSnapshot())
+    raised = raise_to(V2, read)
+    floor = replace(read.snapshot.record, floor=V2)
+    done = await store.call(replace(raised, record=floor, kind="floor", raise_ahead=raised.record))
+    (only,), record = read.snapshot.members.values(), done.view.record
+    store.send_to_master(
+        FloorAcknowledged(only.id, only.incarnation, record.epoch, record.revision)
+    )
+    return (await store.call(ReadRecord())).record.acting
+
+
+@pytest.mark.asyncio
+async def test_a_raise_that_was_sent_ahead_is_on_the_disk(tmp_path, binary, name):
+    async with EmbeddedServer(tmp_path, binary=binary) as server:
+        async with store_of(server.url, name) as store:
+            assert await acting_after_a_raise_ahead(server.url, name, store) == V2
+        await server.kill()
+        await server.start()
+        async with store_of(server.url, name) as store:
+            assert (await store.call(ReadRecord())).record.acting == V2
+
+
+@pytest.mark.asyncio
+@needs_identity
+async def test_a_store_with_a_replica_keeps_no_raise(tmp_path, binary, name):
+    async with replicated(tmp_path, binary) as (primary, _), store_of(primary.url, name) as store:
+        assert await acting_after_a_raise_ahead(primary.url, name, store) == V1
+
+
+@pytest.mark.asyncio
+async def test_a_store_that_should_have_a_replica_keeps_no_raise(tmp_path, binary, name):
+    server = EmbeddedServer(tmp_path, binary=binary)
+    async with server, store_of(server.url, name, min_replicas=1, wait_ms=1) as store:
+        assert await acting_after_a_raise_ahead(server.url, name, store) == V1

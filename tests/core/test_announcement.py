@@ -9,7 +9,14 @@ from peerupgrade.core.messages.broadcasts import (
     MemberChanged,
     RecordChanged,
 )
-from peerupgrade.core.messages.effects import CallStore, Persist, SendToMaster, SetTimer, Timer
+from peerupgrade.core.messages.effects import (
+    CallStore,
+    Emit,
+    Persist,
+    SendToMaster,
+    SetTimer,
+    Timer,
+)
 from peerupgrade.core.messages.inputs import BroadcastReceived
 from peerupgrade.core.messages.replies import Done, SnapshotRead, View
 from peerupgrade.core.model.holds import Hold
@@ -17,6 +24,7 @@ from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.runtime.operators.store_copy import StoreCopy
 from tests.core.builders import V, member, record, snapshot
 from tests.core.members import formed, operating
+from tests.core.rollouts import rollout
 from tests.core.test_master import began, requested
 from tests.support.values import replace
 
@@ -200,6 +208,42 @@ def test_a_change_before_the_reply_to_a_floor_is_decided_at_once(change, monkeyp
 
     _, effects, _ = after_its_floor(monkeypatch, meanwhile)
     assert [commit.kind for commit in requested(effects)] == ["floor withdrawn"]
+
+
+@pytest.mark.parametrize(
+    ("of_record", "of_members", "is_sent"),
+    [
+        ({}, {}, True),
+        ({}, {"steps": {"before": (V("2.0"),)}}, False),
+        ({"partitions": 4}, {}, False),
+        ({"identity": "anonymous:0"}, {}, False),
+        ({"rollout": replace(rollout(probation_ms=1000), on_probation=True)}, {}, False),
+    ],
+    ids=["plain", "hooks", "partitions", "anonymous", "probation"],
+)
+def test_the_raise_is_sent_ahead_only_if_nothing_else_is_due(of_record, of_members, is_sent):
+    before = record(level=2, upgrade=UpgradeInProgress("1.0", 1), **of_record)
+    only = member("a", "2.0", operating_revision=before.raised_revision, **of_members)
+    _, effects = began(replace(snapshot(before, only), identity=before.identity))
+    (commit,) = requested(effects)
+    assert (commit.kind, commit.raise_ahead is not None) == ("floor", is_sent)
+
+
+@pytest.mark.parametrize("way", ["before the reply", "after the reply", "by reading"])
+def test_the_master_logs_once_that_the_store_has_made_its_raise(way, monkeypatch):
+    revision = RAISING.revision + 1
+    raised = replace(RAISING, acting=V("2.0"), revision=revision, raised_revision=revision)
+    master, effects, _ = after_its_floor(
+        monkeypatch, lambda one: way == "before the reply" and one.receive_record(1.0, raised)
+    )
+    if way == "by reading":
+        (read,) = master.read_again(1.0)
+        found = SnapshotRead(master.snapshot.updated(record=raised))
+        effects += master.replied(1.0, read.call, found)
+    effects += master.receive_record(1.0, raised)
+    effects += master.receive_members(1.0, [FloorAcknowledged(name, 1, *FLOOR) for name in "abc"])
+    assert [one.detail for one in effects if isinstance(one, Emit)] == ["floor", "raised"]
+    assert requested(effects) == []
 
 
 def test_who_watches_the_cluster_sees_it_too():

@@ -23,7 +23,13 @@ from peerupgrade.adapters.memory_store.admission import (
     seeds,
 )
 from peerupgrade.adapters.memory_store.converting import audit, convert, resolve
-from peerupgrade.adapters.memory_store.decisions import claim, commit, hold, write_command
+from peerupgrade.adapters.memory_store.decisions import (
+    acknowledge,
+    claim,
+    commit,
+    hold,
+    write_command,
+)
 from peerupgrade.adapters.memory_store.documents import fetch, purge, scan, write
 from peerupgrade.adapters.memory_store.fence import fence, read_member
 from peerupgrade.adapters.memory_store.hook_progress import save_hook, skip_migration
@@ -73,7 +79,7 @@ from peerupgrade.core.messages.requests import (
 
 _PURGED_BY_READ = 1000  # expired documents of each collection
 
-__all__ = ["LockState", "StoreState", "execute", "execute_lock", "snapshot"]
+__all__ = ["LockState", "StoreState", "acknowledge", "execute", "execute_lock", "snapshot"]
 
 
 def execute(

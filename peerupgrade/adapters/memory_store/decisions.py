@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from peerupgrade.adapters.memory_store.state import Transaction
+from peerupgrade.adapters.memory_store.state import RaiseAhead, StoreState, Transaction
+from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.replies import (
     Claimed,
     Conflict,
@@ -30,7 +31,9 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import RefusedCommit
+from peerupgrade.core.raising.ahead import commit_after
 
+_AHEAD_MS = 1000  # as long as the master waits for the reply to any other commit
 _DRAWN_GAPS = 1000  # between epochs that two servers may assign at the same time
 
 
@@ -185,7 +188,30 @@ def commit(tx: Transaction, request: Commit) -> Reply:
     if new.floor != record.floor:
         new = replace(new, floor_revision=revision, floor_at_ms=tx.now_ms)
     tx.write(new, request.kind, record.master, request.inputs, is_routine=request.is_routine)
+    if request.raise_ahead is not None:
+        state.ahead = RaiseAhead(commit_after(request, new), tx.now_ms + _AHEAD_MS)
     return Done(tx.view)
+
+
+def acknowledge(state: StoreState, message: FloorAcknowledged, now_ms: int) -> Commit | None:
+    """Count an acknowledgement. After the last one, return the commit to execute now (R73)."""
+    ahead, member = state.ahead, state.members.get(message.id)
+    if ahead is None or member is None or now_ms > ahead.until_ms:  # mutant: R73 late
+        return None
+    floor = (ahead.commit.epoch, ahead.commit.record.floor_revision)
+    # A late message from an earlier start or about an earlier floor proves nothing (R19).
+    # mutant: R73 start, R73 floor
+    if (
+        member.incarnation != message.incarnation
+        or (message.epoch, message.floor_revision) != floor
+    ):
+        return None
+    acknowledged = ahead.acknowledged | {message.id}
+    if len(acknowledged) < len(state.members):  # mutant: R73
+        state.ahead = replace(ahead, acknowledged=acknowledged)
+        return None
+    state.ahead = None
+    return ahead.commit  # mutant: R73 members, R73 record, R73 master
 
 
 def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -> str:

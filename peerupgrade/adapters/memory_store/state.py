@@ -17,7 +17,7 @@ from peerupgrade.core.messages.broadcasts import (
     StoreUnverified,
 )
 from peerupgrade.core.messages.replies import Fenced, Reply, Unverified, View
-from peerupgrade.core.messages.requests import Exclude, ReturnSlot, StoredDocument, TakeSlot
+from peerupgrade.core.messages.requests import Commit, Exclude, ReturnSlot, StoredDocument, TakeSlot
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import (
@@ -181,6 +181,14 @@ class KnownWriter(Struct, frozen=True):
     as_of: tuple[int, int]
 
 
+class RaiseAhead(Struct, frozen=True):
+    """A commit that the store keeps until every member has acknowledged the floor (R73)."""
+
+    commit: Commit
+    until_ms: int
+    acknowledged: frozenset[str] = frozenset()
+
+
 @dataclass(slots=True)
 class StoreState:
     """Everything that the in-memory store holds about one cluster.
@@ -217,6 +225,7 @@ class StoreState:
     bake_due_ms: int = 0
     refused_release: RefusedRelease | None = None
     stopped: tuple[StoppedNode, ...] = ()
+    ahead: RaiseAhead | None = None
 
     def incarnation_of(self, node_id: str) -> int:
         """Return the number that a node got when it joined, or 0 if it may not write.

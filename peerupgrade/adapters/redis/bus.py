@@ -17,7 +17,6 @@ import random
 import re
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from typing import TypeAlias
 
 from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.connection import StoreConnection
@@ -36,8 +35,6 @@ _log = logging.getLogger(__name__)
 _BACKOFF_S = (0.05, 2.0)
 _DATABASE, _DATABASE_CHARS_MAX = re.compile(r',"database":"(\d+)"\}$'), 40
 
-ReadBroadcast: TypeAlias = Callable[[str, ClusterRecord | None], Broadcast | None]
-
 
 class RedisBus:
     """Receives the cluster's broadcasts from a Redis or Valkey server; implements `ports.Bus`.
@@ -55,7 +52,6 @@ class RedisBus:
 
     Attributes:
         failure: Why changes of the cluster's state are not being received now; None if they are.
-        read: Decodes a message. The benchmark of rollouts replaces it with a cached function.
         refusals: The log of the store's refusals, which the node's other requests share.
     """
 
@@ -77,7 +73,6 @@ class RedisBus:
         self._ping_s = ping_s
         self._known, self._heard, self._receipts = known, heard, receipts
         self.failure: Failed | None = None
-        self.read: ReadBroadcast = read_broadcast
         self._failed_at_s = 0.0  # by the clock of the event loop
 
     @property
@@ -143,7 +138,7 @@ class RedisBus:
                 return
             if self._receipts is not None:
                 self._receipts.hear(text)
-            message = self.read(text, self._known())
+            message = read_broadcast(text, self._known())
             if isinstance(message, RecordChanged):
                 self._heard(message.record)
             if message is not None:

@@ -133,10 +133,10 @@ class StoreClient:
         """Check after a write that no known failover will lose it. Call this within `use`."""
         await self._link.access.sentinels.confirm(connection)
 
-    def post(self, *command: Arg) -> None:
+    def post(self, *command: Arg, then: tuple[Arg, ...] = ()) -> None:
         """Send a command without waiting for its reply. Without an open connection, drop it."""
         if (connection := self.open_connection) is not None:
-            connection.post(*command)
+            connection.post(*command, then=then)
 
     async def begin(self, doing: str) -> Shared:
         """Return the connection for a request, opening it if necessary.

@@ -191,16 +191,16 @@ class StoreConnection(Commands, asyncio.Protocol):
         """This connection, with replies that are bytes."""
         return _Undecoded(self)
 
-    def post(self, *command: Arg) -> None:
-        """Send a Redis command and ignore its reply.
+    def post(self, *command: Arg, then: tuple[Arg, ...] = ()) -> None:
+        """Send a Redis command and ignore its reply; `then` is a second one for the same write.
 
         No timer is started for it, so a missing reply is noticed only once another command waits.
 
         Raises:
             OSError, ProtocolError: The connection is lost.
         """
-        self._send(command)
-        self._pending.append((self._step + STEPS, None, False))
+        self._send(command, then)
+        self._pending += [(self._step + STEPS, None, False)] * (2 if then else 1)
 
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
         """Subscribe to pub/sub channels, and call `receive` with each of their messages.
@@ -222,11 +222,13 @@ class StoreConnection(Commands, asyncio.Protocol):
                 if not receivers and not self.lost.done():
                     self.post(b"UNSUBSCRIBE", channel)
 
-    def _send(self, command: Sequence[Arg]) -> int:
-        """Write a command to the socket, and return its size."""
+    def _send(self, command: tuple[Arg, ...], then: tuple[Arg, ...] = ()) -> int:
+        """Write one or two commands to the socket, and return their size."""
         if self.lost.done():
             raise self.lost.result()
-        packed = b"".join(self._redis.pack_command(*command))
+        packed = self._redis.pack(command)
+        if then:
+            packed += self._redis.pack(then)
         if not self._transport.is_closing():  # otherwise `connection_lost` fails it in a moment
             self._transport.write(packed)
         return len(packed)

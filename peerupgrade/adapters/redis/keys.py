@@ -89,6 +89,11 @@ class Keys:
         return self._named("receipts")
 
     @property
+    def ahead(self) -> str:
+        """The key of the hash with a raise that waits for acknowledgements. It expires."""
+        return self._named("ahead")
+
+    @property
     def probe(self) -> str:
         """The key that is used to test whether the server accepts writes."""
         return self._named("probe")

@@ -34,7 +34,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, ClassVar, cast
 
-from hiredis import PushNotification
+from hiredis import PushNotification, pack_command
 from redis import exceptions
 from redis.asyncio.connection import (
     AbstractConnection,
@@ -133,6 +133,9 @@ class RedisPyConnection(AbstractConnection):
             raise exceptions.ConnectionError("the server hung up after the login")
         self._writer.transport.set_protocol(protocol)
         return self._writer.transport
+
+    # The library calls the same function, but first examines each argument in Python.
+    pack = staticmethod(cast("Callable[[tuple[Any, ...]], bytes]", pack_command))
 
     def parse(self, data: bytes) -> Iterator[tuple[Any, bool]]:
         """Yield each reply or push that these bytes complete, and whether it is a push.

@@ -23,7 +23,7 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.adapters.redis.client import StoreClient
-from peerupgrade.adapters.redis.connection import StoreConnection
+from peerupgrade.adapters.redis.connection import Arg, StoreConnection
 from peerupgrade.adapters.redis.data import RedisData
 from peerupgrade.adapters.redis.errors import MovingError, ReplyError
 from peerupgrade.adapters.redis.first_format import convert_first_format
@@ -139,7 +139,10 @@ _FIRST = ("_clock", "_server", "_receipts")
 _SCRIPTS = {
     kind: Script(*_FIRST, "_broadcast", "_prelude", *_PARTS.get(kind, ()), name)
     for kind, name in _NAMES.items()
-} | {Report: Script(*_FIRST, "_few", "_broadcast", "_prelude", "report")}
+} | {
+    Report: Script(*_FIRST, "_few", "_broadcast", "_prelude", "report"),
+    Commit: Script("_acknowledge", *_FIRST, "_broadcast", "_prelude", "commit"),
+}
 _IN_PARTITION: Mapping[type[Request], Script] = {
     kind: Script(*_FIRST, "_broadcast", "_prelude", "_data", "_partition", _NAMES[kind])
     for kind in (Audit, ReadSnapshot)
@@ -213,6 +216,7 @@ class RedisStore:
         )
         self._keys = Keys(cluster)
         self._control_keys = self._keys.control
+        self._commit_keys = (*self._control_keys, self._keys.collections, self._keys.ahead)
         self._targets = self._keys.targets(link.url.db)
         self._members_channel = self._keys.members_channel
         self._replicas = Replicas(min_replicas, wait_ms)
@@ -280,12 +284,17 @@ class RedisStore:
         return self._read(*answer)
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Tell the master that this member knows that the acting version is about to rise.
+        """Acknowledge a floor to the store (R73) and to the master, without waiting.
 
-        This method does not wait, and the message may be lost.
+        The message may be lost. If the server lacks the script, the master has another release, and
+        counts the acknowledgements itself.
         """
+        keys, floor = self._commit_keys, f"{message.epoch} {message.floor_revision}"
+        script: tuple[Arg, ...] = (b"EVALSHA", _SCRIPTS[Commit].sha, len(keys), *keys)
         text = b'%s,"database":"%d"}' % (broadcast_to_text(message)[:-1], self.client.url.db)
-        self.client.post(b"PUBLISH", self._members_channel, text)
+        # In this order, the master learns of the raise before it would make it a second time.
+        publish = (b"PUBLISH", self._members_channel, text)
+        self.client.post(*script, floor, message.id, message.incarnation, then=publish)
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the newest `count` entries of the log of the cluster's changes, newest first.
@@ -364,7 +373,7 @@ class RedisStore:
         elif isinstance(request, ReadSnapshot):
             names += (keys.collections, keys.steps)
         elif isinstance(request, Commit):
-            names.append(keys.collections)
+            names = list(self._commit_keys)
         elif isinstance(request, SaveHook | SkipMigration | Admit | Attach):
             names.append(keys.steps)
         known = None if isinstance(request, ReadSnapshot) else self.known
@@ -421,6 +430,9 @@ class RedisStore:
         return dict(zip(stored[::2], map(self._members.__getitem__, texts), strict=True))
 
     async def _call_durably(self, request: Request) -> Reply:
+        expects_replicas = self._replicas.least or self.client.url.kind == "sentinel"
+        if expects_replicas and isinstance(request, Commit):
+            request = replace(request, raise_ahead=None)  # the script sees only connected ones
         async with self._writer.use(_DOING[type(request)]) as connection:
             raw, known = await self._run(connection, request)
             needed = self._replicas.needed_of(int(raw[2])) if raw[0] in _WRITTEN else 0

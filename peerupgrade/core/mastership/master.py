@@ -71,6 +71,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
+from peerupgrade.core.raising.ahead import commit_after, raise_ahead
 from peerupgrade.core.raising.blockers import lowest_installed
 from peerupgrade.core.raising.decision_filter import (
     answering_members,
@@ -133,6 +134,7 @@ class Master:
     _read_due_s: float = inf  # when the check-ins of members must be read again
     _subscribed: bool = False
     _pending: Request | None = None
+    _ahead: Commit | None = None  # the raise that was sent ahead, until the next commit
     _calls: int = 0
     _refusals: int = 0  # refused commits since the last one that succeeded
     _stale: bool = False  # whether the snapshot must be read again
@@ -168,7 +170,7 @@ class Master:
         self.epoch, self._token, self._durable = epoch, token, durable
         self.fenced, self.must_hand_over, self.successor = False, False, ""
         self.snapshot, self._pending, self._subscribed = None, None, False
-        self.acknowledged, self._refusals = (), 0
+        self.acknowledged, self._refusals, self._ahead = (), 0, None
         self.hooks.begin()
         self.conversion, self.moving = ConversionWatch(), MoveWatch(self.full_pace)
         self._own_slots, self._slots_not_before_s = frozenset(), 0.0
@@ -240,7 +242,19 @@ class Master:
         if not record.data_layout.is_own_store:  # reading also gives the partitions the new record
             return self.read_again(now)
         self.snapshot = self.snapshot.updated(record=record)
-        return self.decide(now)
+        return self._decide_after_news(now)
+
+    def _decide_after_news(self, now: float) -> list[Effect]:
+        """Decide again. If the store has made the raise that was sent ahead, note that first."""
+        ahead, record = self._ahead, self.snapshot.record if self.snapshot else None
+        if ahead is None or record is None or self._pending is not None:
+            return self.decide(now)
+        if (record.epoch, record.raised_revision) != (ahead.record.epoch, ahead.revision + 1):
+            return self.decide(now)
+        if record.has_just_moved:
+            return self._committed(now, ahead, record, self._durable)
+        self._ahead = None
+        return [_commit_event(ahead), *self.decide(now)]
 
     def reachability_changed(self, now: float) -> list[Effect]:
         """Let the master decide again, because gossip has lost or found a node."""
@@ -340,7 +354,7 @@ class Master:
                 lost_race = isinstance(request, Commit) and not request.repair
                 if not lost_race:  # anything else could repeat itself endlessly
                     return [self.timers.set(Timer.DECIDE, now + _RETRY_S)]
-        return effects + self.decide(now)
+        return effects + self._decide_after_news(now)
 
     def _commit_refused(self, now: float, request: Commit, rule: str) -> list[Effect]:
         """Handle the store's refusal of a master's decision: pause, then read the store again.
@@ -462,6 +476,7 @@ class Master:
         self, now: float, request: Commit, record: ClusterRecord | None, durable: bool
     ) -> list[Effect]:
         self._durable, self._refusals = durable, 0
+        self._ahead = commit_after(request, record) if request.raise_ahead and record else None
         if durable:
             self.conversion.commit_is_durable()
         else:
@@ -475,11 +490,10 @@ class Master:
             # mutant: copy
             elif is_newer(record, self.snapshot.record):  # a later one may have arrived already
                 self.snapshot = self.snapshot.updated(record=record)
-        sentence = commit_sentence(request)
-        committed = Emit(EventName.COMMITTED, request.kind, sentence)
+        committed = _commit_event(request)
         if durable and self._awaits_answers(request, record):
             return [committed, self.timers.set(Timer.DECIDE, now + _ANSWERS_S)]
-        return [committed, *self.decide(now)]
+        return [committed, *self._decide_after_news(now)]
 
     def _awaits_answers(self, request: Commit, record: ClusterRecord | None) -> bool:
         """True if the master can just wait for members to confirm the decision it has written.
@@ -539,7 +553,7 @@ class Master:
         if decision is not None and _is_timed(decision, snapshot) and now > self._read_at_s:
             return self._read(now)
         if decision is not None:
-            return self._call(self._commit(snapshot, decision))
+            return self._call(self._commit(snapshot, decision, now_ms))
         return self._without_commit(now, snapshot, liveness)
 
     def _without_commit(self, now: float, snapshot: Snapshot, liveness: Liveness) -> list[Effect]:
@@ -647,7 +661,7 @@ class Master:
             since_ms=self._since_ms,
         )
 
-    def _commit(self, snapshot: Snapshot, decision: Decision) -> Commit:
+    def _commit(self, snapshot: Snapshot, decision: Decision, now_ms: int) -> Commit:
         assert snapshot.record is not None
         self.conversion.commit_begins(snapshot, proves_data=decision.proves_data)
         partitions = snapshot.partitions if decision.needs_partitions else ()
@@ -662,12 +676,17 @@ class Master:
             repair=decision.kind is DecisionKind.VERIFIED,
             partitions=partitions,
             is_routine=decision.is_routine,
+            raise_ahead=raise_ahead(snapshot, decision, now_ms, self._knowledge(snapshot)),
         )
 
     def _call(self, request: Request) -> list[Effect]:
         self._pending = request
         self._calls += 1
         return [CallStore(Requester.MASTER, request, self._calls)]
+
+
+def _commit_event(commit: Commit) -> Emit:
+    return Emit(EventName.COMMITTED, commit.kind, commit_sentence(commit))
 
 
 def _is_timed(decision: Decision, snapshot: Snapshot) -> bool:

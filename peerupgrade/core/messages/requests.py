@@ -377,6 +377,8 @@ class Commit(Struct, frozen=True):
         inputs: What the decision was made from, as text for the history.
         repair: Whether this write marks the store as trustworthy again, after it may have lost
             writes.
+        raise_ahead: The record to commit once every member has acknowledged the floor of this one.
+            The store may drop it; see `core/raising/ahead.py`.
     """
 
     token: str
@@ -390,6 +392,7 @@ class Commit(Struct, frozen=True):
     # Server processes of the partitions whose replicas must have all data first.
     partitions: tuple[str, ...] = ()
     is_routine: bool = False  # as for `Decision`
+    raise_ahead: ClusterRecord | None = None
 
 
 class SaveHook(Struct, frozen=True):

@@ -227,6 +227,11 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     awaited: Annotated[tuple[StoppedNode, ...], levels.ANY] = ()
 
     @property
+    def has_just_moved(self) -> bool:
+        """True if this very revision has changed the acting version."""
+        return self.revision == self.raised_revision
+
+    @property
     def era(self) -> int:
         """A number that grows whenever the cluster forms anew or recovers from lost writes.
 

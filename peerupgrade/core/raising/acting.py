@@ -9,7 +9,7 @@ point.
                member acknowledges it
     probation  if the rollout asks for one; see `probation`
     before     the application's hooks before the raise have succeeded
-    raised     acting := target; every member switches
+    raised     acting := target; every member switches. It may be sent with the floor; see `ahead`
     settled    every serving member has confirmed
     audited    the replicas have all converted data
     converted  no older document is left and the migrations have succeeded; data version := target

@@ -22,6 +22,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from msgspec import structs
+
 from peerupgrade.adapters.ports import Bus, Store
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.broadcasts import (
@@ -91,6 +93,9 @@ class _FaultyStore(StoreFilter):
         if view is not None and view.record is None:
             # The test has lost this worker, and has cleaned up. The node would restore the keys.
             os._exit(1)
+        if faults.last_step and isinstance(request, Commit):
+            # The worst case is a raise that needs the next master, as one with hooks does.
+            request = structs.replace(request, raise_ahead=None)
         reply = await self._store.call(request)
         if isinstance(request, Commit) and request.kind == faults.last_step and type(reply) is Done:
             faults.last_step = ""

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 
 from peerupgrade.adapters.ports import Bus, Disk, Store
-from peerupgrade.adapters.redis.bus import ReadBroadcast, RedisBus
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
@@ -76,6 +75,12 @@ class NotedStore(StoreFilter):
     def __init__(self, store: Store, notes: NodeTimes) -> None:
         super().__init__(store)
         self._notes = notes
+        self._installed: Version | None = None
+
+    def send_to_master(self, message: FloorAcknowledged) -> None:
+        """Record the time of an acknowledgement, and pass it on."""
+        self._notes.mark(self._installed, "acknowledged")
+        self._store.send_to_master(message)
 
     async def call(self, request: Request) -> Reply:
         """Pass a request to the store and count it; record the time if the load test measures it.
@@ -87,6 +92,7 @@ class NotedStore(StoreFilter):
         notes.calls[type(request).__name__] += 1
         match request:
             case Admit(installed=installed):
+                self._installed = installed
                 notes.mark(installed, "asked")
                 reply = await self._store.call(request)
                 if isinstance(reply, Admitted):
@@ -169,18 +175,14 @@ NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of th
 
 
 @asynccontextmanager
-async def noted(
-    settings: Settings, *, read: ReadBroadcast | None = None
-) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
+async def noted(settings: Settings) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
     """Open a node's store, broadcast and disk connections, wrapped to record event times.
 
     Yield the wrapped connections and the underlying links to Redis servers. The times are collected
-    in `NOTES`. If `read` is given, it replaces the function that decodes broadcasts.
+    in `NOTES`.
     """
     async with open_ports(settings) as (ports, links):
         notes = NOTES[settings.name]
-        if read is not None and isinstance(ports.bus, RedisBus):
-            ports.bus.read = read
         store, disk = NotedStore(ports.store, notes), NotedDisk(ports.disk, notes)
         # Threads of a process with hundreds of nodes would wait for each other.
         shares = is_in_memory(Path(settings.state_dir))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import resource
 import signal
 import sys
 import time
@@ -165,6 +166,8 @@ def run_worker(make: type) -> None:
     Each request names a method, which is called on one instance of the class `make`. The result is
     written to stdout. At the end of stdin, the instance's method `close` is called if it has one.
     """
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     buffer_stdout()
     uvloop.run(_serve_requests(make))
 

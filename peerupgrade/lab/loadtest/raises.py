@@ -7,15 +7,16 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from peerupgrade.lab.loadtest.crowd import Crowd
+from peerupgrade.lab.loadtest.processes import Marks
 from peerupgrade.lab.loadtest.scenarios import Scenario
-from peerupgrade.lab.loadtest.upgrade import upgrade
+from peerupgrade.lab.loadtest.upgrade import decided_s, upgrade
 
 
 class RaiseStage(NamedTuple):
     """One measured stage of a switch to a new acting version.
 
     An example is the stage in which every node saves the version to disk. The stage ends when the
-    slowest node has recorded the event whose name is `mark`.
+    slowest node has recorded the event whose name is `mark`, if it has one.
 
     Attributes:
         by_nodes: True if every node has work to do in this stage; False if only the store and the
@@ -33,8 +34,8 @@ class RaiseStage(NamedTuple):
 STAGES = (
     RaiseStage("store", "admitted", "the store records the last node's upgrade"),
     RaiseStage("master_sees", "saw", "the master learns of it"),
-    RaiseStage("floor", "asks for raised", "every node acknowledges the coming version", True),
-    RaiseStage("commit", "committed raised", "the master commits the new version"),
+    RaiseStage("floor", "", "every node acknowledges the coming version", True),
+    RaiseStage("commit", "", "the master commits the new version"),
     RaiseStage("broadcast", "received", "every node receives it", True),
     RaiseStage("disk", "persisted", "every node saves it to disk", True),
     RaiseStage("callback", "called", "every node switches", True),
@@ -50,7 +51,7 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
         Durations in seconds, by name. `raise` is the time from the last node's report of its
         upgrade until all nodes have run their callbacks for the new version. `confirmed` has the
         same start, and ends when all nodes have confirmed their switch. `broadcast` is the part of
-        `raise` after the master has asked the store to raise the acting version. Each `stage_...`
+        `raise` after the store was asked to raise the acting version. Each `stage_...`
         is the time that one stage of the switch adds, such as the writes to disk. `cpu` and
         `store_cpu` are the CPU time of all nodes and of the store.
     """
@@ -59,14 +60,16 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
     return _stages(seen.marks, crowd.names[-1]) | {"cpu": seen.cpu_s, "store_cpu": store_cpu_s}
 
 
-def _stages(marks: Mapping[str, Mapping[str, float]], last: str) -> dict[str, float]:
+def _stages(marks: Marks, last: str) -> dict[str, float]:
     began_s = marks[last]["asked"]
     reached_s = {
         stage.name: last_mark(marks.values(), f"saw {last}" if stage.mark == "saw" else stage.mark)
         for stage in STAGES
+        if stage.mark
     }
     reached_s["store"] = marks[last]["admitted"]
-    committing_s = reached_s["floor"]
+    reached_s["floor"] = committing_s = decided_s(marks)
+    reached_s["commit"] = min(one["received"] for one in marks.values() if "received" in one)
     done_s = reached_s["callback"]
     durations_s = {"raise": done_s - began_s, "broadcast": done_s - committing_s}
     durations_s["confirmed"] = reached_s["confirm"] - began_s

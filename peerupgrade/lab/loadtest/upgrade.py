@@ -105,10 +105,18 @@ async def _all(crowd: Crowd, question: str) -> bool:
     return all(await crowd.ask(question))
 
 
+def decided_s(marks: Marks) -> float:
+    """Return when the message was sent that made the store raise the version; 0 if unknown.
+
+    That is the master's commit, or the last acknowledgement if the commit was sent ahead.
+    """
+    commits_s = [one["asks for raised"] for one in marks.values() if "committed raised" in one]
+    return min(commits_s, default=max(one.get("acknowledged", 0.0) for one in marks.values()))
+
+
 def _switched_before(marks: Marks, began_s: float, error_s: float) -> set[str]:
     """Return the nodes that switched before the last upgrade, or before the master's decision."""
-    decisions_s = [one["asks for raised"] for one in marks.values() if "committed raised" in one]
-    allowed_s = max(began_s, min(decisions_s, default=began_s)) - error_s
+    allowed_s = max(began_s, decided_s(marks)) - error_s
     return {name for name, one in marks.items() if one.get("switched", allowed_s) < allowed_s}
 
 

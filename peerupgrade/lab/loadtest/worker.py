@@ -11,7 +11,6 @@ import asyncio
 import gc
 import logging
 import os
-import resource
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -316,12 +315,10 @@ def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:
 
 
 def run_nodes(make: type[NodeWorker]) -> None:
-    """Run as a worker process of a load test, after raising the limit of open files.
+    """Run as a worker process of a load test.
 
     `make` is the class whose methods the parent process calls.
     """
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     logging.getLogger("peerupgrade").setLevel(logging.ERROR)  # a thousand nodes log the same
     run_worker(make)
 

@@ -7,10 +7,18 @@ from copy import copy
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from peerupgrade.adapters.memory_store import LockState, StoreState, execute, execute_lock
+from msgspec.structs import replace
+
+from peerupgrade.adapters.memory_store import (
+    LockState,
+    StoreState,
+    acknowledge,
+    execute,
+    execute_lock,
+)
 from peerupgrade.adapters.memory_store.ledger import Ledger
 from peerupgrade.core.messages import requests
-from peerupgrade.core.messages.broadcasts import Broadcast
+from peerupgrade.core.messages.broadcasts import Broadcast, FloorAcknowledged
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Claimed, Done, Failed, Imported, Reply
 from peerupgrade.core.model.receipts import Receipt
@@ -117,6 +125,8 @@ class SimStore:
             return Failed("the server refuses writes"), []
         if self.receipt_for(request) is not None:
             self._check_receipts(request, shown, self.now_ms(now_s))
+        if self.with_replica and isinstance(request, requests.Commit):  # mutant: R73 replica
+            request = replace(request, raise_ahead=None)
         reply, messages = execute(self.state, request, self.now_ms(now_s), self.identity)
         waits = isinstance(
             request, requests.Commit | requests.Claim | requests.Fence | requests.Import | _Promise
@@ -134,6 +144,12 @@ class SimStore:
             return LockReply(granted=False, answered=False), []
         now_ms = self.now_ms(now_s)
         return execute_lock(self.state.lock, request, now_ms, self.state, self.identity)
+
+    def acknowledge(self, message: FloorAcknowledged, now_s: float) -> requests.Commit | None:
+        """Count an acknowledgement. After the last one, return the raise that was sent ahead."""
+        if not self._writable(now_s):
+            return None
+        return acknowledge(self.state, message, self.now_ms(now_s))
 
     def _writable(self, now_s: float) -> bool:
         return not self.full and now_s < self.refuses_writes_from_s  # mutant: R21

@@ -24,7 +24,7 @@ TRIP_MS, SLOW_MS = 100, 500
 
 @pytest.mark.asyncio
 async def test_known_delays_are_reported_within_a_tenth_although_a_clock_is_off(tmp_path):
-    """A switch takes four round trips, and its confirmation another one."""
+    """A switch takes three round trips, and its confirmation another one."""
     async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
         with distant_url(server.url, TRIP_MS / 1000) as url:
             words = "--scenario steady,slow-nodes --nodes 6 --versions 2 --processes 1"
@@ -32,11 +32,11 @@ async def test_known_delays_are_reported_within_a_tenth_although_a_clock_is_off(
     steady, slow = found["scenarios"]
     callback, blocked = (measured["times_ms"]["switched"] for measured in slow["raises"])
     measured_and_known = [
-        (steady["times"]["switched"]["median_ms"], 4 * TRIP_MS),
-        (steady["times"]["confirmed"]["median_ms"], 5 * TRIP_MS),
-        (callback["n0000"], 4 * TRIP_MS + SLOW_MS),
-        (callback["n0001"], 4 * TRIP_MS),
-        (blocked["n0001"], 4 * TRIP_MS + SLOW_MS),
+        (steady["times"]["switched"]["median_ms"], 3 * TRIP_MS),
+        (steady["times"]["confirmed"]["median_ms"], 4 * TRIP_MS),
+        (callback["n0000"], 3 * TRIP_MS + SLOW_MS),
+        (callback["n0001"], 3 * TRIP_MS),
+        (blocked["n0001"], 3 * TRIP_MS + SLOW_MS),
     ]
     print(measured_and_known, found["conditions"])
     for measured_ms, known_ms in measured_and_known:

@@ -7,6 +7,31 @@ from tests.lab.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.lab.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R73", "the first acknowledgement raises the version", "False"),
+    Mutant("R73 start", "the store counts the word of an earlier start", part="incarnation"),
+    Mutant("R73 floor", "the store counts an acknowledgement of another floor", part="floor"),
+    Mutant("R73 late", "a raise that was sent ahead is kept for ever", part="until_ms"),
+    Mutant(
+        "R73 members",
+        "a raise passes a member that has changed since",
+        "replace(ahead.commit, members_revision=state.members_revision)",
+    ),
+    Mutant(
+        "R73 record",
+        "a raise overwrites a command that came since",
+        "replace(ahead.commit, revision=state.record.revision)",
+    ),
+    Mutant(
+        "R73 master",
+        "the raise of a replaced master is committed",
+        "replace(ahead.commit, epoch=state.record.epoch, token=state.master_token)",
+    ),
+    Mutant("R73 replica", "the store raises before its replica has the floor", "False"),
+    Mutant("R73 hooks", "the store raises before the hooks have run", part="announced_steps"),
+    Mutant("R73 freeze", "the store raises after a freeze has begun", part="freezes"),
+    Mutant("R73 partitions", "the store raises without its partitions", part="data_layout"),
+    Mutant("R73 probation", "another decision is sent ahead as a raise", part="RAISED"),
+    Mutant("R73 gossip", "nobody gossips a raise whose broadcast was lost", "None"),
     Mutant("R71 closed", "a peer is offered in its startup and its shutdown", "is_alive"),
     Mutant("R71 gossip", "a shutdown is not noticed while the store is down", "False"),
     Mutant("R71 ephemeral", "a container is withheld while it registers again", "False"),

@@ -23,6 +23,7 @@ from tests.lab.sim.tags import ROOT, mutated
 _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
 _SCENARIOS = (
+    "raise_ahead",
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),
 )
@@ -138,6 +139,13 @@ def noticing_exploration(rule, world):
 
     worlds = {
         "put back": Config(nodes=2, faults=Faults(put_backs=1)),
+        "ahead": Config(
+            nodes=2,
+            faults=Faults(stalls=1, put_backs=1),
+            swift=True,
+            with_replica=False,
+            begins_before="floor",
+        ),
         "lost raise": Config(
             nodes=2,
             faults=Faults(losses=1, crashes=1),

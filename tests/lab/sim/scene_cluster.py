@@ -38,9 +38,14 @@ _KINDS = [
 
 @dataclass(frozen=True)
 class SceneConfig(ClusterConfig):
-    """With several `lock_servers`, a lock request and its answer are events of their own."""
+    """With several `lock_servers`, a lock request and its answer are events of their own.
+
+    Without `raises_ahead`, the store counts no acknowledgements, as with older members. So a test
+    can hold back the master's commit of a raise.
+    """
 
     lock_servers: int = 1
+    raises_ahead: bool = False
     before_versions: frozenset = frozenset()
     installs: bool = True
     restarts: bool = False
@@ -145,6 +150,8 @@ class SceneCluster(ManualCluster):
 
     def _perform(self, host, effect):
         match effect:
+            case effects.SendToMaster(message) if not self.config.raises_ahead:
+                self._publish([message])
             case effects.RunTurnStep(order):
                 host.ordered = order
                 self._steps_begun.append((host.name, order))

@@ -23,6 +23,13 @@ WORLDS = {
     "hanging subscriptions": Config(nodes=2, faults=Faults(stalls=1)),
     "a node put back": Config(nodes=2, faults=Faults(put_backs=1)),
     "in place": Config(faults=Faults(crashes=1), in_place=True),
+    "a raise sent ahead": Config(
+        nodes=2,
+        faults=Faults(stalls=1, put_backs=1),
+        swift=True,
+        with_replica=False,
+        begins_before="floor",
+    ),
     "a probation": Config(
         nodes=2,
         faults=Faults(put_backs=1),
@@ -102,6 +109,7 @@ def test_a_path_is_described_line_by_line():
 
 # The rule that is taken away, the world that notices, what breaks there, after how many moves.
 TEETH = [
+    ("R73 members", "ahead", "S14", 4),
     ("R2", "put back", "S14", 9),
     ("R17", "lost raise", "L1", 9),
     ("R37 floor", "probation", "S27", 9),

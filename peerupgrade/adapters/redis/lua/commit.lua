@@ -5,7 +5,8 @@
 -- a downgrade (R3); a downgrade that was not requested, or while documents exist that the older
 -- version cannot read; and a raise during a hold (R22), or while a rollout holds the acting
 -- version or has a probation ahead.
--- KEYS: those of _prelude, and the set of all collections, whose keys are in the same slot.
+-- KEYS: those of _prelude; the set of all collections, whose keys are in the same slot; that of _acknowledge.
+local AHEAD_MS = 1000 -- as long as the master waits for the reply to any other commit
 local new = request.record
 if not record or record.generation ~= new.generation then
   return reply('unverified')
@@ -122,6 +123,18 @@ local changes_known = is_known() and tonumber(record.level) >= 3 -- all nodes ca
 local rollout = changes_known and request.rollout or nil
 is_routine = request.is_routine == '1'
 local message = write(new, request.kind, record.master, request.inputs, rollout)
+
+-- Keeps the raise that was sent ahead, unless replicas must confirm the floor first (R27).
+local raised = request.raise_ahead
+if raised ~= '' and replicas == 0 then
+  raised.floor_revision, raised.floor_at_ms = record.floor_revision, record.floor_at_ms
+  request.record, request.kind, request.revision, request.raise_ahead = raised, 'raised', record.revision, ''
+  request.rollout = '' -- a raise does not change it
+  local arguments = {RECORD_CHANNEL, MEMBERS_CHANNEL, cjson.encode(request), mark(), ARGV[#ARGV]}
+  redis.call('DEL', AHEAD)
+  set_fields(AHEAD, {floor = record.epoch .. ' ' .. record.floor_revision, arguments = cjson.encode(arguments)})
+  redis.call('PEXPIRE', AHEAD, AHEAD_MS)
+end
 if rollout then
   return {'changed', identity_with_receipt, replicas, message} -- the master gets the same changes as the others
 end

@@ -199,7 +199,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Master.attendance, Master._read_due_s, NodeConfig.check_in_s, Admit.check_in_ms,
         Member.check_in_ms, Member.checked_in_at_ms, Membership.checked_in_s,
         Master.changes, Master.acknowledged, Announcement.at_s, Master._partition_servers,
-        Master._calls, Master._refusals,
+        Master._calls, Master._refusals, Master._ahead, StoreState.ahead,
         Master._not_before_s, Master._poll_not_before_s, Master._verification,
         Master._unverified_since_s, Master._own_slots,
         Master._slots_not_before_s,

@@ -322,6 +322,7 @@ def _own_part(
     part.extend(host.flat)
     for state in states:
         part.extend(_flatten_registration(state, host.name))
+    part.plain.append(_holds_up_raise_ahead(cluster, host.name))
     timer = host.timers.get(Timer.CONTEND)
     if timer is not None and not cluster.lock_held:
         part.plain.append(timer.at_s <= cluster.clock_s + SOON_S)
@@ -336,6 +337,16 @@ def _own_part(
     tokens = {member.token for state in states if (member := state.members.get(host.name))}
     _drop_unknown_tokens(part, tokens)
     return part
+
+
+def _holds_up_raise_ahead(cluster: ManualCluster, name: str) -> bool:
+    """True if a raise that was sent ahead waits for this node, and could still be committed."""
+    state, record = cluster.store.state, cluster.store.verified_record
+    ahead = state.ahead
+    if ahead is None or record is None or cluster.store_now_ms > ahead.until_ms:
+        return False
+    made_from = (ahead.commit.revision, ahead.commit.epoch, ahead.commit.members_revision)
+    return made_from == (*record.order, state.members_revision) and name not in ahead.acknowledged
 
 
 def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:

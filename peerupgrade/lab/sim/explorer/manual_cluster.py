@@ -241,6 +241,8 @@ class ManualCluster:
                 if effect.requester is effects.Requester.MEMBERSHIP:
                     host.called = effect.call
             case effects.SendToMaster(message):
+                if due := self._own_servers().acknowledge(message, self.now_s):
+                    self._serve(due.record.master, due)
                 self._publish([message])
             case effects.Operate():
                 self._journal.operated.append((host.name, effect))

@@ -55,6 +55,12 @@ WORLDS = {
     "one server without a replica": Config(
         nodes=2, faults=Faults(crashes=1, losses=1, pauses=1), with_replica=False
     ),
+    "a raise sent ahead": Config(
+        faults=Faults(crashes=1, stalls=1, put_backs=1),
+        swift=True,
+        with_replica=False,
+        begins_before="floor",
+    ),
     "late subscriptions": Config(nodes=2, faults=Faults(losses=1, stalls=1), grain=Grain.MEDIUM),
     "a probation is taken back": Config(
         nodes=2,

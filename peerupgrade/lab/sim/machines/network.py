@@ -14,6 +14,7 @@ from peerupgrade.core.messages.effects import CallLock, CallStore, SendPacket
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed, Reply, SnapshotRead, View
 from peerupgrade.core.messages.requests import Request
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.receipts import Receipt, Receipts
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.lab.sim.machines.kernel import Kernel
@@ -225,8 +226,12 @@ class Network:
         store = self._store_of(machine)
 
         def arrive() -> None:
-            if store.up:
-                self.publish([message], store)
+            if not store.up:
+                return
+            is_counted = machine.level >= HIGHEST_LEVEL  # an older release tells only the master
+            if is_counted and (due := store.acknowledge(message, self.world.agenda.now_s)):
+                self.world.execute(due, due.record.master, store)
+            self.publish([message], store)
 
         self._send(machine, arrive, arrive)
 
