@@ -18,8 +18,9 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from benchmarks import progress
 from benchmarks.frame import Benchmark, Options, Run, benchmarks
-from benchmarks.results import compare, keep
+from benchmarks.results import compare, keep, save
 
 _NOT_IN_ALL = ("soak",)
 
@@ -114,7 +115,9 @@ def _measure(
 ) -> int:
     """Run a benchmark; return the number of missed goals."""
     run = Run(options)
-    figures = asyncio.run(_run(benchmark, run))
+    run.figures.on_change = lambda: save(benchmark, run.figures, run.samples, folder)
+    with progress.shown(benchmark, run):
+        figures = asyncio.run(_run(benchmark, run))
     pictures = keep(benchmark, figures, run.samples, folder)
     missed = [goal for goal in benchmark.goals if not goal.met(figures)]
     if as_json:

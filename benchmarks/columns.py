@@ -54,14 +54,14 @@ node.stop_thread()
 
 
 async def run(run: Run) -> Figures:
-    return await asyncio.to_thread(_measure, max(1, round(_ROWS * run.scale)))
+    return await asyncio.to_thread(_measure, run.figures, max(1, round(_ROWS * run.scale)))
 
 
-def _measure(rows: int) -> Figures:
+def _measure(figures: dict[str, float], rows: int) -> Figures:
     from tests.support.postgres import IS_INSTALLED, postgres
     from tests.support.releases import last_wheel, unpack
 
-    figures: dict[str, float] = {"rows": rows}
+    figures["rows"] = rows
     if not IS_INSTALLED:
         note("PostgreSQL is not installed, so nothing is measured.")
         return figures

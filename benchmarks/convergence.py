@@ -2,11 +2,13 @@
 
 This is the load test's scenario `steady`. The measurement starts when the last one reports its new
 version to the store, and ends when the callback of every node has run. Up to twenty nodes each have
-their own process and all features; more nodes share processes and do not gossip.
+their own process, and more share processes. They have the default lease, and up to 300 gossip,
+which is about what two cores allow. A hundred nodes are also measured without gossip.
 
-Each trial also measures two limits in the same processes: the least that any program needs for the
-same guarantees, and a plain PUBLISH. Two other programs do the same work as our nodes: one written
-by hand with pub/sub of redis-py, and one with watches of etcd.
+Each trial also measures two limits in the same processes: two phases without any checks, and a
+plain PUBLISH. Two other programs do the same work as our nodes: one written
+by hand with pub/sub of redis-py, and one with watches of etcd. Our nodes are paused meanwhile, so
+that their gossip and check-ins take no processor time from those programs.
 
 Up to twenty nodes, the nodes and the stores save their state on a disk. Larger clusters keep it in
 memory (/dev/shm), because hundreds of nodes would otherwise wait for each other at the one disk.
@@ -16,9 +18,11 @@ With `--delay`, the benchmark `convergence_over_network` runs instead.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import AsyncExitStack
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from signal import SIGCONT, SIGSTOP
 from typing import TYPE_CHECKING
 
 from redis.asyncio import Redis
@@ -38,18 +42,18 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 ABOUT = "raise: from the upgrade of the last node to the last callback, with limits and peers"
-LASTS = "about 1 min"
+LASTS = "about 3 min"
 TAKES = ("nodes", "trials", "processes", "store")
 _NODES = (5, 100, 1_000)
-_WITH_PEERS = (100, 1_000)
+_GOSSIP_MAX, _BOTH_WAYS = 300, 100
 GOALS = (
-    *(Goal(f"raise_{nodes}_of_etcd", at_most=0.8) for nodes in _WITH_PEERS),
-    *(Goal(f"raise_{nodes}_of_redis_program", at_most=1.35) for nodes in _WITH_PEERS),
+    *(Goal(f"raise_{nodes}_of_etcd", at_most=0.8) for nodes in _NODES[1:]),
+    *(Goal(f"confirmed_{nodes}_of_etcd", at_most=1.0) for nodes in _NODES),
+    Goal(f"raise_{_BOTH_WAYS}_of_no_gossip", at_most=1.25),
 )
-_TRIALS, _TRIALS_OF_LARGE, _LARGE = 10, 3, 500  # a raise of many nodes takes seconds to set up
-_LONG_TTL_S = 30.0
+_TRIALS, _TRIALS_OF_LARGE, _LARGE = 10, 5, 300  # a raise of many nodes takes seconds to set up
 _ETCD_MAX = 1_000
-_WIDTHS = (6, 8, 8, 19, 9, 19, 19)
+_WIDTHS = (6, 8, 8, 8, 19, 9, 19, 19)
 _STEPS_OF_GROWTH = (100, 2_000)
 _SYSTEMS = {
     "limit_redis_py": "limit: one PUBLISH",
@@ -82,19 +86,24 @@ class Trials:
                 figures[f"{ours}_{self.nodes}_of_{other}"] = medians[ours] / medians[other]
             p99 = percentile(self.ms[ours], 0.99)
             figures[f"{ours}_{self.nodes}_p99_of_median"] = p99 / medians[ours]
+        if "etcd" in medians:
+            ratio = medians["confirmed"] / medians["etcd_confirmed"]
+            figures[f"confirmed_{self.nodes}_of_etcd"] = ratio
         return figures
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     without = etcd.missing()
     if without:
         note(f"no figures of etcd: {without}")
     for nodes in run.nodes(_NODES):
-        note(f"starting {nodes:,} nodes, and as many members of each other program")
+        run.begin(f"starting {nodes:,} nodes, and as many members of each other program")
         async with store_place(run.store, on_disk=nodes <= ALONE_MAX) as place:
             figures |= (await measure(run, place, nodes)).note(run)
             figures[f"in_memory_{nodes}"] = float(is_in_memory(place.home))
+        if nodes == _BOTH_WAYS:
+            figures |= await _without_gossip(run, nodes)
     least, most = (figures.get(f"raise_{one}_median_ms") for one in _STEPS_OF_GROWTH)
     if least and most:
         linear = _STEPS_OF_GROWTH[1] / _STEPS_OF_GROWTH[0]
@@ -102,12 +111,37 @@ async def run(run: Run) -> Figures:
     return figures
 
 
-async def measure(run: Run, place: StorePlace, nodes: int, round_trip_s: float = 0.0) -> Trials:
+async def _without_gossip(run: Run, nodes: int) -> Figures:
+    run.begin(f"starting {nodes:,} nodes without gossip")
+    async with store_place(run.store) as place:
+        took_ms = (await measure(run, place, nodes, gossips=False)).ms
+    figures: dict[str, float] = {}
+    for name in ("raise", "confirmed"):
+        figures |= run.note(f"{name}_no_gossip_{nodes}", took_ms[name])
+        ratio = run.figures[f"{name}_{nodes}_median_ms"] / percentile(took_ms[name], 0.5)
+        figures[f"{name}_{nodes}_of_no_gossip"] = ratio
+    return figures
+
+
+@contextmanager
+def _paused(workers: Sequence[WorkerProcess]) -> Iterator[None]:
+    for worker in workers:
+        worker.process.send_signal(SIGSTOP)
+    try:
+        yield
+    finally:
+        for worker in workers:
+            worker.process.send_signal(SIGCONT)
+
+
+async def measure(
+    run: Run, place: StorePlace, nodes: int, round_trip_s: float = 0.0, *, gossips: bool = True
+) -> Trials:
     """Measure one cluster size; raises, limits and peers take turns.
 
     `round_trip_s` is added to the way to the store, and to etcd.
     """
-    whole = nodes <= ALONE_MAX
+    whole = gossips and nodes <= _GOSSIP_MAX
     processes = run.processes(PROCESSES)
     trials = Trials(nodes)
     async with AsyncExitStack() as stack:
@@ -115,10 +149,8 @@ async def measure(run: Run, place: StorePlace, nodes: int, round_trip_s: float =
         place = replace(place, url=stack.enter_context(distant_url(place.url, round_trip_s)))
         crowd = await enter(gathered(place, nodes, processes, whole=whole))
         client = await enter(Redis.from_url(place.url))
-        # With a thousand nodes in a process, a short lease would expire.
-        lease = {} if whole else {"lock_ttl_s": _LONG_TTL_S}
         await crowd.ask("without_faults")
-        await form(crowd, whole=whole, **lease)
+        await form(crowd, whole=whole)
         await start_bare(crowd)
         await limits.subscribe(place.url, crowd.workers, nodes)
         peers: dict[str, list[WorkerProcess]] = {}
@@ -127,7 +159,7 @@ async def measure(run: Run, place: StorePlace, nodes: int, round_trip_s: float =
             same_work.members("redis_members", nodes, count, place.url, place.home)
         )
         if not etcd.missing() and nodes <= _ETCD_MAX:
-            server = await enter(etcd.etcd(on_disk=whole))
+            server = await enter(etcd.etcd(on_disk=nodes <= ALONE_MAX))
             port = stack.enter_context(distant_port(server.port, round_trip_s))
             peers["etcd"] = await enter(
                 same_work.members("etcd_members", nodes, count, str(port), place.home)
@@ -139,11 +171,14 @@ async def measure(run: Run, place: StorePlace, nodes: int, round_trip_s: float =
             stages = await one_raise(crowd, f"1.{trial + 1}")
             for name, took_s in stages.items():
                 trials.add(name, took_s)
+            await crowd.gossip_agrees()
             bare_s = await limits.to_last_subscriber(client, crowd.workers, nodes)
             trials.add("limit_redis_py", bare_s)
             trials.add("limit_two_phase", await bare_raise(crowd))
             for name, made in peers.items():
-                switched_s, confirmed_s = await same_work.one_raise(made)
+                await asyncio.sleep(crowd.quiet_s)  # as before a raise of our nodes
+                with _paused(crowd.workers):
+                    switched_s, confirmed_s = await same_work.one_raise(made)
                 trials.add(name, switched_s)
                 trials.add(f"{name}_confirmed", confirmed_s)
     return trials
@@ -163,11 +198,12 @@ def summarize(figures: Figures, samples: Samples) -> Iterator[str]:
     yield "Milliseconds from the upgrade of the last node until all nodes have switched, and in"
     yield "parentheses until all have confirmed it. The other programs show their medians."
     yield ""
-    yield row("nodes", "state", "raises", "median", "p99", "by hand on Redis", "etcd")
+    yield row("nodes", "state", "gossip", "raises", "median", "p99", "by hand on Redis", "etcd")
     for nodes, raises in series["raise"].items():
         yield row(
             f"{nodes:,}",
             "memory" if figures[f"in_memory_{nodes}"] else "disk",
+            "yes" if nodes <= _GOSSIP_MAX else "no",
             len(raises),
             f"{times('raise', nodes)} ({times('confirmed', nodes)})",
             times("raise", nodes, 0.99),

@@ -4,9 +4,9 @@ This is `convergence` with a delay on every connection to Redis and to etcd. A r
 machine imitates the delay, and takes some processor time from all programs alike. Gossip between
 nodes is not delayed.
 
-A raise needs four round trips: the last node's report, the master's announcement, the members'
-acknowledgements, and the master's decision. So does a start: TCP, login, reading the record,
-and the admission.
+A raise needs three round trips: the last node's report, the master's announcement, and the members'
+acknowledgements. The other programs need a fourth for the decision. A start needs four: TCP, login,
+reading the record, and the admission.
 """
 
 from __future__ import annotations
@@ -28,18 +28,22 @@ ABOUT = "raise and start with a delay to the store, in round trips and beside pe
 LASTS = "about 4 min"
 TAKES = ("nodes", "trials", "processes", "delay")
 _NODES, _DELAYS_MS = (5, 100), (2, 20, 80)
-GOALS = tuple(Goal(f"raise_20ms_{nodes}_of_etcd", at_most=1.05) for nodes in _NODES)
+GOALS = (
+    Goal("raise_20ms_5_of_etcd", at_most=0.85),
+    Goal("raise_20ms_5_of_redis_program", at_most=1.0),
+    Goal("raise_20ms_100_of_etcd", at_most=1.05),
+)
 _PEERS = ("redis_program", "etcd")
 _STARTS = 5
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     if without := etcd.missing():
         note(f"no figures of etcd: {without}")
     for delay_ms in run.options.delay or _DELAYS_MS:
         for nodes in run.nodes(_NODES):
-            note(f"starting {nodes:,} nodes, {delay_ms} ms from their store")
+            run.begin(f"starting {nodes:,} nodes, {delay_ms} ms from their store")
             figures |= await _raises(run, nodes, delay_ms)
         figures |= await _starts(run, delay_ms)
     return figures

@@ -14,7 +14,7 @@ from peerupgrade.lab.loadtest.crowd import Crowd, form
 from peerupgrade.lab.loadtest.raises import last_mark
 from peerupgrade.lab.loadtest.scenarios import LostBroadcast
 from peerupgrade.lab.loadtest.store import store_place
-from peerupgrade.lab.loadtest.upgrade import upgrade
+from peerupgrade.lab.loadtest.upgrade import decided_s, upgrade
 
 ABOUT = "convergence --without-store: a raise by gossip only, compared to a user event of Serf"
 LASTS = "about 4 min"
@@ -26,7 +26,7 @@ _PROCESSES = 8
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     if not is_installed():
         note(f"no figures of Serf: {HOW_TO_GET}")
     for nodes in run.nodes(_NODES):
@@ -54,5 +54,5 @@ async def _ours(run: Run, nodes: int, trials: int) -> list[float]:
 
 
 async def _carried_ms(crowd: Crowd, version: str) -> float:
-    marks = (await upgrade(crowd, version, LostBroadcast(share=1))).checked().marks.values()
-    return (last_mark(marks, "called") - last_mark(marks, "asks for raised")) * 1000
+    marks = (await upgrade(crowd, version, LostBroadcast(share=1))).checked().marks
+    return (last_mark(marks.values(), "called") - decided_s(marks)) * 1000

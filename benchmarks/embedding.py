@@ -55,7 +55,8 @@ Request: TypeAlias = Callable[[], Awaitable[None]]
 
 async def run(run: Run) -> Figures:
     async with store_place("", on_disk=True) as place, _node(place, "first") as node:
-        figures = dict(await _gates(run, node))
+        figures = run.figures
+        figures |= await _gates(run, node)
         for framework in _FRAMEWORKS:
             figures |= await _requests(run, place, framework)
             figures |= await _starts(run, place, framework, node)

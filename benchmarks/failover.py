@@ -75,7 +75,7 @@ async def _claimed_after(workers: Sequence[WorkerProcess], moment_s: float) -> f
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     trials = run.trials(_TRIALS)
     async with (
         store_place(run.store) as place,

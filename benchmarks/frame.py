@@ -10,6 +10,7 @@ A benchmark is a module of this package with
     draw    `def draw(figures, samples) -> Mapping[str, Figure]`, optional: pictures by name
     summarize   `def summarize(figures, samples) -> Iterable[str]`, optional: lines for people
 
+Whatever is put into `Run.figures` is saved at once, so an interrupted run keeps it.
 Samples that are passed to `Run.note` are saved, and drawn by `pictures.default` without `draw`.
 """
 
@@ -20,10 +21,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass, field
 from importlib import import_module
 from pkgutil import iter_modules
-from typing import TYPE_CHECKING, TypeAlias
-
-from rich.console import Console
-from rich.progress import track
+from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -84,16 +82,35 @@ class Options:
     delay: tuple[int, ...] = ()
 
 
+class Found(dict[str, float]):
+    """The figures of a run so far. `on_change` is called after each assignment and `|=`."""
+
+    def __init__(self) -> None:
+        self.on_change: Callable[[], None] = lambda: None
+
+    def __setitem__(self, name: str, value: float) -> None:
+        super().__setitem__(name, value)
+        self.on_change()
+
+    def __ior__(self, more: Any) -> Self:  # type: ignore[override, misc]
+        self.update(more)
+        self.on_change()
+        return self
+
+
 @dataclass(slots=True)
 class Run:
     """One run of one benchmark.
 
     Attributes:
         samples: all measured values, by name with unit.
+        doing: what is being measured now, for the lines of progress.
     """
 
     options: Options = field(default_factory=Options)
     samples: dict[str, list[float]] = field(default_factory=dict)
+    figures: Found = field(default_factory=Found)
+    doing: str = "measuring"
 
     @property
     def scale(self) -> float:
@@ -117,14 +134,17 @@ class Run:
         """Return the number of processes that share the nodes."""
         return self.options.processes or default
 
+    def begin(self, what: str) -> None:
+        """Say what is measured next."""
+        self.doing = what
+        note(what)
+
     def each(self, count: int, what: str) -> Iterator[int]:
-        """Iterate over the numbers from 0, with a progress bar, or one line outside a terminal."""
-        console = Console(stderr=True)
-        if console.is_terminal:
-            yield from track(range(count), what, console=console, transient=True)
-        else:
-            note(f"{what}: {count} times")
-            yield from range(count)
+        """Iterate over the numbers from 0, and count them in the lines of progress."""
+        note(f"{what}: {count} times")
+        for number in range(count):
+            self.doing = f"{what}, {number + 1} of {count}"
+            yield number
 
     def note(self, name: str, samples: Sequence[float], unit: str = "ms") -> Figures:
         """Save samples; return their median, 99th percentile and maximum as figures.

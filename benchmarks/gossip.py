@@ -61,18 +61,23 @@ async def our_cluster(
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     scale = run.scale
     with_serf = is_installed()
     if not with_serf:
         note(f"no comparison, because Serf is not installed: {HOW_TO_GET}")
     trials = run.trials(25)
     for count in (20, 100):
+        run.begin(f"the spread of a change among {count} nodes")
         await _spread(figures, count, trials, with_serf)
     for count in (5, 20, 50):
+        run.begin(f"the detection of a failure among {count} nodes")
         await _detection(figures, count, max(1, round(9 * scale)), with_serf)
+    run.begin("counting false accusations")
     await _accusations(figures, max(2.0, 600 * scale))
+    run.begin("the traffic of idle nodes")
     await _rest(figures, max(2.0, 20 * scale))
+    run.begin("the cost of idle agents")
     await _agents_at_rest(figures, max(2.0, 30 * scale), with_serf)
     return figures
 

@@ -39,7 +39,7 @@ _VERSION = parse_version("1.0")
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     trials = run.trials(_TRIALS)
     for nodes in run.nodes(_NODES):
         joined, bare, asked, busy = [], [], [], []

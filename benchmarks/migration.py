@@ -44,24 +44,24 @@ _TEXT = "buy milk, and do not forget the bread"
 async def run(run: Run) -> Figures:
     most = max(1000, round(_DOCUMENTS * run.scale))
     sizes = sorted({max(500, most // 100), max(500, most // 10), most})
-    costs = {}
+    figures, costs = run.figures, {}
     for size in sizes:
+        run.begin(f"converting {size:,} records")
         async with place() as at:
             costs[size] = await _converted_s(at, size, "full") / size
+        figures[f"us_per_record_of_{size}"] = costs[size] * 1e6
+    rate, growth = 1 / costs[most], costs[most] / costs[sizes[0]]
+    figures |= {"records": float(most), "converted_per_s": rate, "cost_growth_ratio": growth}
+    run.begin("converting with a plain loop")
     async with place() as at:
-        bare_s = await _bare_s(at, sizes[-1])
+        bare_rate = most / await _bare_s(at, most)
+    figures |= {"bare_loop_per_s": bare_rate, "throughput_ratio": rate / bare_rate}
+    run.begin("converting beside a program's own commands")
     rest_p99_s, paced_p99_s, paced_s = await _latencies(
         max(500, round(_PACED_RECORDS * min(1, run.scale)))
     )
-    rate = 1 / costs[sizes[-1]]
-    bare_rate = sizes[-1] / bare_s
     return {
-        "records": float(sizes[-1]),
-        "converted_per_s": rate,
-        "bare_loop_per_s": bare_rate,
-        "throughput_ratio": rate / bare_rate,
-        **{f"us_per_record_of_{size}": cost * 1e6 for size, cost in costs.items()},
-        "cost_growth_ratio": costs[sizes[-1]] / costs[sizes[0]],
+        **figures,
         "rest_p99_ms": rest_p99_s * 1000,
         "paced_p99_ms": paced_p99_s * 1000,
         "paced_p99_ratio": paced_p99_s / rest_p99_s,

@@ -47,7 +47,7 @@ asyncio.run(main())
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     for name in ("run_listen", "plain"):
         loads = [
             await _upgraded(listens=name == "run_listen")

@@ -63,7 +63,7 @@ class Watchers(NodeWorker):
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     for nodes, way in product(run.nodes(_NODES), _WAYS):
         async with (
             store_place(run.store) as place,

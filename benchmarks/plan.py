@@ -27,7 +27,7 @@ _OLD, _NEW = parse_version("1.0"), parse_version("2.0")
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     medians: dict[int, float] = {}
     for nodes in run.nodes(_NODES):
         snapshot, took_ms = _cluster(nodes), []

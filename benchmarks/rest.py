@@ -44,7 +44,7 @@ _OF_MASTER_PER_S = 3 / _TTL_S + 1 / 15  # extensions of the lock, and reads of t
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     length_s, settle_s = (max(2.0, one * run.scale) for one in (_LENGTH_S, _SETTLE_S))
     sizes = run.nodes(_NODES)
     for turn in run.each(len(sizes), "idle"):

@@ -20,14 +20,19 @@ _NOTABLE = 0.05  # smaller changes of the median are ignored
 # --- saving ---------------------------------------------------------------------------------------
 
 
-def keep(benchmark: Benchmark, figures: Figures, samples: Samples, folder: Path) -> list[Path]:
-    """Save figures and samples as JSON, a table and pictures; return the pictures' paths."""
+def save(benchmark: Benchmark, figures: Figures, samples: Samples, folder: Path) -> None:
+    """Save figures and samples as JSON, and as a table."""
     folder.mkdir(parents=True, exist_ok=True)
     goals = {str(goal): goal.verdict(figures) for goal in benchmark.goals}
     saved = {"benchmark": benchmark.name, "figures": dict(figures), "goals": goals}
     (folder / "figures.json").write_text(json.dumps(saved, indent=2) + "\n")
     (folder / "samples.json").write_text(json.dumps({k: list(v) for k, v in samples.items()}))
     (folder / "table.md").write_text(_table(benchmark, figures))
+
+
+def keep(benchmark: Benchmark, figures: Figures, samples: Samples, folder: Path) -> list[Path]:
+    """Save the final results with their pictures, and return the pictures' paths."""
+    save(benchmark, figures, samples, folder)
     drawn = benchmark.draw(figures, samples) if benchmark.draw else pictures.default(samples)
     for name, picture in drawn.items():
         picture.savefig(folder / f"{name}.png")

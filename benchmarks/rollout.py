@@ -1,9 +1,8 @@
 """A rollout whose steps do nothing: what an upgraded node costs, and how that grows.
 
 One process has the node that is master until its own upgrade, which is the last one. The other
-nodes share two more, so that no event loop has more to do than a processor can. The nodes of
-a process decode and encode each record only once (see `shared_records`), and all state is kept in
-memory.
+nodes share two more, so that no event loop has more to do than a processor can. All state is
+kept in memory.
 
 The time of a scrape includes waiting for a processor that those keep busy; its processor time does
 not. A second rollout has slow steps and a larger budget, so that many turns are under way at once.
@@ -52,12 +51,13 @@ _LEASE = {"lock_ttl_s": 5.0}
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     sizes = run.nodes(_NODES)
     for nodes in sizes:
         found, scrapes_s = list[dict[str, float]](), list[tuple[float, float]]()
         # A small rollout is over after a few scrapes.
-        for _ in range(min(run.trials(_TRIALS), max(sizes) // nodes)):
+        trials = min(run.trials(_TRIALS), max(sizes) // nodes)
+        for _ in run.each(trials, f"rollouts of {nodes:,} nodes"):
             async with store_place("") as place:
                 found.append(await _rollout(place, nodes, scrapes_s))
         for name in found[0]:
@@ -70,9 +70,11 @@ async def run(run: Run) -> Figures:
             samples_ms = [1000 * one for one in samples_s]
             run.note(f"{name}_{nodes}", samples_ms)
             figures[f"rollout_{nodes}_{name}_ms"] = percentile(samples_ms, 0.5)
+        run.begin(f"a rollout of {nodes:,} nodes with slow steps")
         async with store_place("") as place:
             slow = await _rollout(place, nodes, [], _SLOW_PERCENT, _SLOW_S * run.scale)
-        figures |= {f"slow_{nodes}_{name}": slow[name] for name in ("kib_per_node", "masters_lost")}
+        for name in ("kib_per_node", "commits", "masters_lost"):
+            figures[f"slow_{nodes}_{name}"] = slow[name]
     if len(sizes) > 1:
         for growth, name in (
             ("time_per_node", "rollout_{}_ms_per_node"),
@@ -144,6 +146,7 @@ async def _rollout(
             "s": took_s,
             "ms_per_node": 1000 * took_s / nodes,
             "master_cpu_ms_per_node": 1000 * (await made[0].ask("cpu_s") - cpu_s) / nodes,
+            "commits": sum(calls.get("Commit", 0) for calls in await crowd.ask("calls")),
             "kib_per_node": (await place.sent_bytes() - sent) / 1024 / nodes,
             # Another node becomes master once, when the master itself is upgraded.
             "masters_lost": max(0, await ask("epoch") - epoch - 1),

@@ -74,7 +74,7 @@ _END_S = 60.0
 async def run(run: Run) -> Figures:
     usual = [size for size in _SIZES if size <= max(100, _SIZES[-1] * run.scale)]
     sizes = run.nodes(usual)
-    return {**_by_gossip(sizes, run.trials(_TRIALS)), **_by_the_store(sizes)}
+    return {**_by_gossip(run, sizes, run.trials(_TRIALS)), **_by_the_store(run, sizes)}
 
 
 # --- by gossip ------------------------------------------------------------------------------------
@@ -104,8 +104,8 @@ class Update:
             self.rounds[name] = self.rounds[packet.sender] + 1
 
 
-def _by_gossip(sizes: Sequence[int], trials_max: int) -> Figures:
-    figures: dict[str, float] = {}
+def _by_gossip(run: Run, sizes: Sequence[int], trials_max: int) -> Figures:
+    figures = run.figures
     most: dict[str, list[float]] = {"of_log2": [], "packets": [], "reached": []}
     for loss in _LOSSES:
         for size in sizes:
@@ -196,8 +196,8 @@ def _fields(message: Request | LockRequest | Broadcast) -> object:
             return request_to_fields(message)
 
 
-def _by_the_store(sizes: Sequence[int]) -> Figures:
-    figures: dict[str, float] = {}
+def _by_the_store(run: Run, sizes: Sequence[int]) -> Figures:
+    figures = run.figures
     asked_most = 0.0
     for size in sizes:
         gc.disable()

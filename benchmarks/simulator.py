@@ -24,10 +24,10 @@ _NODES = 5
 async def run(run: Run) -> Figures:
     seeds = range(max(2, round(_SEEDS * run.scale)))
     calm, calm_events = _speed(seeds, _calm)
+    run.figures |= {"calm_times_real_time": calm, "calm_events_per_virtual_s": calm_events}
     faults, fault_events = _speed(seeds, run_seed)
     return {
-        "calm_times_real_time": calm,
-        "calm_events_per_virtual_s": calm_events,
+        **run.figures,
         "with_faults_times_real_time": faults,
         "with_faults_events_per_virtual_s": fault_events,
     }

@@ -33,7 +33,7 @@ _RESTART_EVERY = 10
 
 
 async def run(run: Run) -> Figures:
-    figures: dict[str, float] = {}
+    figures = run.figures
     length_s = max(10.0, _LENGTH_S * run.scale)
     for nodes in run.nodes(_NODES):
         async with (

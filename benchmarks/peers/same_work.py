@@ -2,13 +2,16 @@
 
 Theory of operation: the last upgrade is reported to a coordinator. It sends "prepare", which every
 member acknowledges, and then "switch". For this, every member saves the version to its file, calls
-the application, and acknowledges again. Members have their own connections, and share processes as
-our nodes do.
+the application, and acknowledges again. Members have their own connections.
+
+They get what our nodes get: as many processes, uvloop, a frozen heap, the same disk, and the same
+cheap way to save, which is one synchronous write into a file that stays open.
 """
 
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import os
 import time
@@ -21,6 +24,7 @@ from peerupgrade.lab.loadtest.processes import WorkerProcess, ask_all, shared, w
 
 _ORDERS, _REPLIES = "orders", "replies"
 _TIMEOUT_S = 60.0
+_BLOCK_BYTES = 4096
 
 
 class Messenger(Protocol):
@@ -39,7 +43,9 @@ class Member:
     """A program that switches as the coordinator says. `switched_s`: when it last did."""
 
     def __init__(self, name: str, messenger: Messenger, file: Path) -> None:
-        self._name, self._file = name, file
+        self._name = name
+        self._file = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_DSYNC)
+        self._save("0")
         self.messenger = messenger
         self.switched_s = 0.0
         self._following: asyncio.Task[None]
@@ -58,12 +64,7 @@ class Member:
             await self.messenger.send(_REPLIES, self._name, f"{step} {self._name}")
 
     def _save(self, version: str) -> None:
-        new = self._file.with_suffix(".new")
-        with new.open("w") as file:
-            json.dump({"acting": version}, file)
-            file.flush()
-            os.fsync(file.fileno())  # like our nodes, it must remember the version after a crash
-        new.replace(self._file)
+        os.pwrite(self._file, json.dumps({"acting": version}).encode().ljust(_BLOCK_BYTES), 0)
 
 
 class Members:
@@ -86,6 +87,7 @@ class Members:
             await member.start()
             self._members.append(member)
         self._coordinator = await self.connect(where)
+        gc.freeze()
         return len(names)
 
     async def raise_all(self) -> tuple[float, float]:

@@ -5,6 +5,7 @@ import json
 import re
 from contextlib import AsyncExitStack
 from math import isfinite
+from queue import SimpleQueue
 
 import pytest
 from redis.asyncio import Redis
@@ -163,6 +164,26 @@ def test_benchmarks_measure_the_figures_of_their_goals(tmp_path, capsys, name, o
     table = (tmp_path / "kept/table.md").read_text().splitlines()
     assert all(f"| {figure} | {value:,.3f} |" in table for figure, value in kept["figures"].items())
     assert name != "scale" or is_picture(tmp_path / "kept/rounds.png")
+
+
+def test_a_run_shows_its_progress_and_keeps_its_figures_if_it_fails(tmp_path, monkeypatch):
+    lines = SimpleQueue()
+
+    async def blocks_and_fails(run):
+        run.figures["first"] = 1.0
+        run.figures |= run.note("second", [2.0])
+        for _ in run.each(2, "waiting"):
+            while "waiting, 1 of 2; 4 figures" not in lines.get(timeout=60):
+                pass
+            raise RuntimeError
+
+    monkeypatch.setattr("benchmarks.progress.EVERY_S", 0.01)
+    monkeypatch.setattr("benchmarks.progress.note", lines.put)
+    monkeypatch.setattr("benchmarks.plan.run", blocks_and_fails)
+    with pytest.raises(RuntimeError):
+        main(["plan", "--out", str(tmp_path)])
+    saved = json.loads((tmp_path / "figures.json").read_text())["figures"]
+    assert (saved["first"], saved["second_median_ms"]) == (1.0, 2.0)
 
 
 def is_picture(path):
