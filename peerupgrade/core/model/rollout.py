@@ -143,7 +143,8 @@ class TurnProgress(Struct, frozen=True):
         return installed.satisfies(self.version)
 
 
-class Turn(Struct, frozen=True):
+# Every node receives and keeps all turns of a wave, so they are short and not scanned for cycles.
+class Turn(Struct, frozen=True, omit_defaults=True, gc=False):
     """The master's order, in a rollout, that one member upgrade now or get the release ready.
 
     For an upgrade, the rollout holds a slot.
