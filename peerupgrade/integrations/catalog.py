@@ -10,7 +10,7 @@ name of a table is SQL, with its quotes and perhaps its schema. The name of a co
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, NamedTuple, TypeAlias
 
 Ask: TypeAlias = Callable[[str], Sequence[Any]]
@@ -46,7 +46,7 @@ _DEPENDENTS = """
 _DEFAULTS = """
     SELECT attname::text, quote_ident(attname), CASE WHEN attidentity = '' AND attgenerated = ''
         THEN 'CAST((' || coalesce(pg_get_expr(adbin, adrelid), typdefault, 'NULL') || ') AS '
-            || format_type(atttypid, atttypmod) || ')' END
+            || format_type(atttypid, atttypmod) || ')' END, format_type(atttypid, atttypmod)
     FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
         LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
     WHERE attrelid = to_regclass({table}) AND attnum > 0 AND NOT attisdropped"""
@@ -132,6 +132,7 @@ def restrictions(ask: Ask, table: str, omitted: Collection[str]) -> list[Depende
 
     Call it in a transaction, once the columns have the defaults with which they will wait. Trying
     an insert would show too little: the table may be empty, and only the second row may collide.
+    To ask in advance, let `omitted` map each column to the SQL of its future default.
     """
     row = _NewRow(ask, table, omitted)
     found = [
@@ -158,8 +159,13 @@ class _NewRow:
     def __init__(self, ask: Ask, table: str, omitted: Collection[str]) -> None:
         columns = _about(ask, _DEFAULTS, table)
         self._ask = ask
-        self._known = {sql: value for name, sql, value in columns if name in omitted and value}
-        self._others = {sql for _, sql, _ in columns} - self._known.keys()
+        planned = omitted if isinstance(omitted, Mapping) else {}
+        self._known = {
+            sql: f"CAST(({planned[name]}) AS {kind})" if planned.get(name) else value
+            for name, sql, value, kind in columns
+            if name in omitted and value
+        }
+        self._others = {sql for _, sql, *_ in columns} - self._known.keys()
 
     def affects(self, expression: str) -> bool:
         return not self._known.keys().isdisjoint(_TOKEN.findall(expression))
