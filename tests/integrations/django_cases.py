@@ -334,6 +334,57 @@ async def test_a_release_is_refused_once_the_database_has_left_it_behind(
         await project.start("late")
 
 
+@with_the_app
+async def test_a_release_that_writes_null_is_refused_once_that_fails(project, monkeypatch):
+    await sql("INSERT INTO django_migrations VALUES (99, 'club', 'required', '2030-01-01')")
+    monkeypatch.setattr(django.apps.apps.get_model("club.Player").fax.field, "null", True)
+    with pytest.raises(RefusedError, match=r"allows NULL for club\.Player\.fax"):
+        await project.start("late")
+
+
+@pytest.mark.parametrize("release", ["", "one"])
+@with_the_app
+async def test_null_is_filled_while_the_old_release_runs(project, release):
+    await project.start_old()
+    required = "AlterField('player', 'b', models.TextField(default='x'))"
+    project.add("required", required, f"release = {release!r}")
+    await project.start("new", "one")
+    await project.waits("club.required waits")
+    await sql("INSERT INTO club_player (name, points, fax, pager, b) VALUES ('', 0, '', '', NULL)")
+    await eventually(lambda: sql("SELECT 1 FROM club_player WHERE b = 'x'"), interval_s=0.02)
+
+
+@with_both_set_ups
+async def test_a_column_stays_for_the_models_of_another_member(project, monkeypatch):
+    project.drop("a")
+    with monkeypatch.context() as patched:
+        patched.setattr(django.apps.apps.get_model("club.Player").fax.field, "column", "a")
+        await project.start_old()
+    await project.start("new")
+    await project.waits("runs on old")
+    await project.stop("old")
+    await project.applies("drop_a")
+
+
+@with_the_app
+async def test_a_second_database_is_named_until_it_is_attended(project, monkeypatch, tmp_path):
+    other = {"ENGINE": "django.db.backends.sqlite3", "NAME": tmp_path / "other"}
+    for alias in ("other", "replica"):
+        monkeypatch.setitem(connections.settings, alias, connections.settings["default"] | other)
+    await migrate("--database=other")
+    project.drop("a")
+    await migrate("--database=other", "--pre-deploy")
+    node = await project.start("new")
+    await project.waits("migrate_after_deploy(node, 'other')", applied=["drop_a"])
+    assert not await in_database_thread(pending.unattended, "replica", ["other"])
+    migrate_after_deploy(node, "other")
+
+    async def is_finished():
+        return not await in_database_thread(pending.read_pending, "other")
+
+    await eventually(is_finished, interval_s=0.02)
+
+
 async def test_a_database_that_is_down_does_not_stop_the_start(project, monkeypatch):
     project.drop("a")
     with monkeypatch.context() as patched:

@@ -14,6 +14,7 @@ from syzygy import operations as syzygy
 
 from peerupgrade.integrations.django import pending
 from tests.support import django_deploys as deploys
+from tests.support.django_deploys import ID, then
 
 django.setup()
 
@@ -24,16 +25,7 @@ def _disconnect():
     connection.close()
 
 
-ID = ("id", models.AutoField(primary_key=True))
 LATE = Stage.POST_DEPLOY
-
-
-def then(release, *operations, **attributes):
-    """Return a release with one more migration."""
-    attributes = {"operations": operations, "dependencies": list(release)[-1:]} | attributes
-    return release | {("club", f"m{len(release)}"): type("Migration", (m.Migration,), attributes)}
-
-
 PARENT = models.OneToOneField(
     "club.Tag", CASCADE, parent_link=True, primary_key=True, auto_created=True
 )
@@ -93,7 +85,7 @@ SAFE = {
         NO_FAX,
         add(models.ForeignKey("club.Label", CASCADE, null=True, related_name="+"), "fax"),
     ),
-    "copy and remove": then(FIRST, add(models.TextField(null=True)), update(new=F("fax")), NO_FAX),
+    "other code and remove": then(FIRST, add(models.TextField(null=True)), update(new=""), NO_FAX),
     "rename with db_column": then(
         FIRST,
         m.AlterField("item", "fax", models.TextField(db_column="fax")),
@@ -124,6 +116,7 @@ SAFE = {
     ),
 }
 NAMED = {
+    "may copy": then(FIRST, add(models.TextField(null=True)), update(new=F("fax")), NO_FAX),
     "uses the table club_item_tags": then(
         FIRST, m.RenameModel("Item", "Thing"), m.AlterModelTable("thing", "club_item")
     ),

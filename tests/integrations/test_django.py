@@ -59,6 +59,9 @@ def run_in_example(tmp_path, module, **variables):
     ("module", "database"),
     [
         ("cases", "postgresql"),
+        ("values", "postgresql"),
+        ("waiting", "postgresql"),
+        pytest.param("waiting", "sqlite", marks=pytest.mark.trial),
         pytest.param("cases", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "postgresql", marks=pytest.mark.trial),
@@ -72,9 +75,10 @@ def test_the_cases(module, database, tmp_path, request):
 
 @pytest.mark.trial
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"])
-def test_many_generated_histories(database, tmp_path, request):
+@pytest.mark.parametrize("module", ["histories", "values"])
+def test_many_generated_histories(module, database, tmp_path, request):
     request.getfixturevalue(database)
-    run_in_example(tmp_path, "histories", SEEDS="0-40")
+    run_in_example(tmp_path, module, SEEDS="0-40")
 
 
 # --- three changes under load ---------------------------------------------------------------------

@@ -14,7 +14,7 @@ from unittest import mock
 
 from django.core.management import CommandError, call_command
 from django.core.management.commands import migrate as django_migrate
-from django.db import connection, models
+from django.db import connection, migrations, models
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 from django.test import override_settings
@@ -23,6 +23,7 @@ from syzygy import Stage
 
 from peerupgrade.integrations.django import pending
 
+ID = ("id", models.AutoField(primary_key=True))
 _numbers = count(1)
 _VALUES = {
     models.BooleanField: lambda n: bool(n % 2),
@@ -37,6 +38,19 @@ _VALUES = {
     models.BinaryField: lambda n: b"%d" % n,
     models.GenericIPAddressField: lambda _: "127.0.0.1",
 }
+
+
+def then(release, *operations, **attributes):
+    """Return a release with one more migration."""
+    attributes = {"operations": operations, "dependencies": list(release)[-1:]} | attributes
+    migration = type("Migration", (migrations.Migration,), attributes)
+    return release | {("club", f"m{len(release)}"): migration}
+
+
+def sql(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchall() if cursor.description else None
 
 
 @contextmanager

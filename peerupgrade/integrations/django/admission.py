@@ -9,7 +9,7 @@ from django.db import DatabaseError, connections
 
 from peerupgrade.errors import RefusedError
 from peerupgrade.integrations.django.apps import is_installed
-from peerupgrade.integrations.django.catalog import required_columns
+from peerupgrade.integrations.django.catalog import not_null_columns, required_columns
 from peerupgrade.integrations.django.defaults import has_db_default
 from peerupgrade.integrations.django.history import History
 from peerupgrade.integrations.django.schema import stored_models
@@ -37,7 +37,9 @@ def check_models(database: str) -> None:
                     f" and lacks {misfit}",
                     hint="run `manage.py migrate --pre-deploy` before this release starts",
                 )
-        elif app in later and (misfit := _misfit(connection, model._meta)):
+        elif app in later and (
+            misfit := _misfit(connection, model._meta) or _rejected_null(connection, model._meta)
+        ):
             raise RefusedError(
                 f"this release is too old for the database {database!r}, which has the later"
                 f" migration {app}.{later[app]}, and lacks {misfit}",
@@ -54,6 +56,15 @@ def _misfit(connection: Any, meta: Any) -> str:
     filled = {one.column[:limit] for one in meta.local_concrete_fields if not has_db_default(one)}
     if unfilled := required_columns(connection, meta.db_table) - filled:
         return f"a default for the required column {meta.db_table}.{min(unfilled)}"
+    return ""
+
+
+def _rejected_null(connection: Any, meta: Any) -> str:
+    strict, limit = not_null_columns(connection, meta.db_table), connection.ops.max_name_length()
+    for field in meta.local_concrete_fields:
+        is_automatic = any(getattr(field, key, False) for key in ("auto_now", "auto_now_add"))
+        if field.null and not is_automatic and field.column[:limit] in strict:
+            return f"a column that allows NULL for {field}"
     return ""
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig, apps
@@ -29,10 +30,9 @@ def is_installed() -> bool:
 
 def _check_command(**_: object) -> list[Any]:
     provider = get_commands()["migrate"]
-    if isinstance(
-        load_command_class(provider, "migrate"), type(load_command_class(APP, "migrate"))
-    ):
+    ours = import_module(f"{APP}.management.commands.migrate").Command
+    if isinstance(load_command_class(provider, "migrate"), ours):
         return []
     message = f"The command `migrate` of {provider!r} hides that of peerupgrade."
-    hint = f"Put {APP!r} before {provider!r} in INSTALLED_APPS."
+    hint = f"Put {APP!r} before {provider!r} in INSTALLED_APPS. Both commands then run."
     return [checks.Error(message, hint=hint, id="peerupgrade.E001")]

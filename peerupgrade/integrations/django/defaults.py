@@ -7,19 +7,26 @@ rebuilds a table for most of them, and PostgreSQL cannot cast every default to a
 
 from __future__ import annotations
 
+import logging
 import re
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import date, datetime
 from typing import Any, NoReturn
 
-from django.db import connections, models
+from django.apps import apps
+from django.db import ProgrammingError, connections, models, transaction
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.utils import timezone
 
-from peerupgrade.integrations.django.catalog import VENDORS, column_default
+from peerupgrade.integrations.catalog import Dependent
+from peerupgrade.integrations.django.catalog import VENDORS, column_default, restrictions
 from peerupgrade.integrations.django.schema import Place, family
 
+_log = logging.getLogger("peerupgrade")
+
+_ALTERED_TABLE = re.compile(r"(?is)\bALTER\s+TABLE\s+(?:IF\s+EXISTS\s+)?(?:ONLY\s+)?(\S+)([^;]*)")
+_RETYPED_COLUMN = re.compile(r"(?i)\bALTER\s+(?:COLUMN\s+)?(\S+)\s+(?:SET\s+DATA\s+)?TYPE\b")
 _REBUILT = "new__"  # Django's prefix for the copy of a table in SQLite
 
 
@@ -38,7 +45,21 @@ def has_shared_default(field: Any) -> bool:
         return bool(field.blank and field.empty_strings_allowed and not field.null)
     if not (samples := _samples(field)):
         return True  # it looks something up, such as a row to refer to
-    return samples[0] is not None and (samples[0] == samples[1] or isinstance(samples[0], date))
+    return samples[0] is not None and _are_alike(*samples)
+
+
+def _are_alike(first: object, second: object) -> bool:
+    return first == second or isinstance(first, date)
+
+
+def can_fill(field: Any) -> bool:
+    """Return whether a required field has a value for the rows that have NULL."""
+    return field.has_default() or has_db_default(field) or has_shared_default(field)
+
+
+def is_token(field: Any) -> bool:
+    """Return whether a field has a default that gives each row a value of its own."""
+    return bool(field.has_default() and callable(field.default) and not has_shared_default(field))
 
 
 def _is_clock(field: Any) -> bool:
@@ -68,9 +89,46 @@ def keeping_defaults(connection: Any, tables: Container[str] = ()) -> Iterator[N
     if connection.vendor in VENDORS:
         connection.SchemaEditorClass = type("Editor", (_Editor, original), {"tables": tables})
     try:
-        yield
+        with ExitStack() as stack:
+            if connection.vendor == "postgresql":
+                stack.enter_context(connection.execute_wrapper(_retyping))
+            yield
     finally:
         connection.SchemaEditorClass = original
+
+
+def _retyping(execute: Any, sql: Any, values: Any, many: bool, context: Any) -> Any:
+    """Run SQL. If a kept default cannot be cast to the new type of its column, drop the default."""
+    retyped = [
+        (table, column)
+        for table, changes in _ALTERED_TABLE.findall(str(sql))
+        for column in _RETYPED_COLUMN.findall(changes)
+    ]
+    if not retyped:
+        return execute(sql, values, many, context)
+    alias = context["connection"].alias
+    with transaction.atomic(alias):
+        while True:
+            try:
+                with transaction.atomic(alias):
+                    return execute(sql, values, many, context)
+            except ProgrammingError as error:
+                if not (blamed := [one for one in retyped if _is_in_the_way(error, *one)]):
+                    raise
+            table, column = blamed[0]
+            retyped.remove(blamed[0])
+            execute(f"ALTER TABLE {table} ALTER {column} DROP DEFAULT", None, False, context)
+            _log.warning("Dropping the default of %s.%s for its new type.", table, column)
+
+
+def _is_in_the_way(error: Exception, *names: str) -> bool:
+    table, column = (name.rpartition(".")[2].strip('"') for name in names)
+    is_declared = any(
+        has_db_default(field) and (model._meta.db_table, field.column) == (table, column)
+        for model in apps.get_models()
+        for field in model._meta.local_concrete_fields
+    )
+    return not is_declared and f'default for column "{column}"'.lower() in str(error).lower()
 
 
 class _Editor(BaseDatabaseSchemaEditor):
@@ -107,26 +165,55 @@ class _Editor(BaseDatabaseSchemaEditor):
     def _outdates(self, default: str, old: Any, new: Any) -> bool:
         is_retyped = family(old, self.connection) != family(new, self.connection)
         is_call = re.match(r"[\w.]+\(", default)  # the project's own, such as gen_random_uuid()
-        return is_retyped or bool(new.unique and not old.unique and not is_call)
+        must_differ = (new.unique and not old.unique) or (is_token(new) and not is_token(old))
+        return is_retyped or bool(must_differ and not is_call)
 
-    def abandon(self, model: Any, field: Any) -> None:
+    def abandon(self, model: Any, field: Any) -> list[Dependent]:
         """Choose the default of a column that is about to allow NULL because its field is gone.
 
-        The old release still reads the column, and may not expect None there.
+        If no choice suits the new release, change nothing, and return what is in the way.
         """
         place = Place(model._meta.db_table, field.column)
-        if field.unique:
+        default = self._default_for_old_release(place, field)
+        if found := restrictions(self.connection, place, default):
+            if has_db_default(field) or restrictions(self.connection, place, None):
+                return found
+            default = None
+        self._wanted[place] = default
+        if not default and column_default(self.connection, *place):
             self._set_default(model, field, None)
-            self._wanted[place] = None
-        elif _samples(field) and (default := self._default_of(field)):
-            self._wanted[place] = default
-        elif (
-            not field.null and not field.has_default() and family(field, self.connection) == "text"
-        ):
-            self._wanted[place] = None if field.is_relation else "''"
+            if self.connection.vendor == "sqlite" and field.null:  # Django sees no change
+                self._remake_table(model)
+        return []
+
+    def foresee(self, model: Any, field: Any, is_gone: Callable[[str], bool]) -> list[Dependent]:
+        """Return what will be in the way of `abandon`, apart from what is gone by then."""
+        place = Place(model._meta.db_table, field.column)
+        with_null, with_default = (
+            [one for one in restrictions(self.connection, place, sql) if not is_gone(one.name)]
+            for sql in (None, self._default_for_old_release(place, field))
+        )
+        return with_default and with_null
+
+    def _default_for_old_release(self, place: Place, field: Any) -> str | None:
+        """The old release still reads a removed column, and may not expect None there."""
+        if field.unique:
+            return None
+        if not has_db_default(field):
+            if _samples(field) and (default := self._default_of(field)):
+                return default
+            if not (field.null or field.has_default()) and family(field, self.connection) == "text":
+                return None if field.is_relation else "''"
+        return column_default(self.connection, *place)
 
     def fill(self, model: Any, field: Any) -> None:
-        """Replace NULL by the default, as Django does before it makes a column required."""
+        """Replace NULL by the default. Unlike Django, give each row its own token."""
+        if is_token(field) or not (field.is_relation or _samples(field)):
+            rows = models.QuerySet(model, using=self.connection.alias)
+            rows = rows.filter(**{f"{field.name}__isnull": True})
+            for key in rows.order_by().values_list("pk", flat=True):
+                rows.filter(pk=key).update(**{field.attname: field.get_default()})
+            return
         if has_db_default(field):
             default, values = self.db_default_sql(field)
         elif (value := self.effective_default(field)) is not None:
@@ -136,14 +223,6 @@ class _Editor(BaseDatabaseSchemaEditor):
         table, column = map(self.quote_name, (model._meta.db_table, field.column))
         names = {"table": table, "column": column, "default": default}
         self.execute(self.sql_update_with_default % names, values)
-
-    def fill_each(self, model: Any, field: Any) -> None:
-        """Like `fill`, but give each row a value of its own if the default is a token."""
-        if field.has_default() and callable(field.default) and not has_shared_default(field):
-            rows = models.QuerySet(model, using=self.connection.alias).filter(**{field.name: None})
-            for key in rows.order_by().values_list("pk", flat=True):
-                rows.filter(pk=key).update(**{field.attname: field.get_default()})
-        self.fill(model, field)
 
     def column_sql(self, model: Any, field: Any, include_default: bool = False) -> tuple[Any, Any]:
         sql, values = super().column_sql(model, field, include_default)
@@ -187,6 +266,8 @@ class _Editor(BaseDatabaseSchemaEditor):
             )
         if (value := self.effective_default(field)) is None:
             return None
+        if not _samples(field) and not _are_alike(field.get_default(), field.get_default()):
+            return None  # a token that is checked against the database
         if self.connection.vendor == "sqlite":
             return str(self.quote_value(value))
         return str(self.connection.ops.compose_sql("%s", [value]))

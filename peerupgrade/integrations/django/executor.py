@@ -11,6 +11,7 @@ from django.db.migrations.executor import MigrationExecutor
 
 from peerupgrade.integrations.django.defaults import keeping_defaults
 from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.orphans import clear_orphans
 from peerupgrade.integrations.django.planning import Deploy, Finding, plan_deploy
 from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
 
@@ -48,7 +49,7 @@ class Executor(MigrationExecutor):
             )
         self._deploy = plan_deploy(self.loader, [migration for migration, _ in plan])
         if refused := [one for one in self._deploy.findings if one.is_refused]:
-            raise CommandError(_refusal(refused))
+            raise CommandError(_refusal(refused, self._deploy.erased))
         for line in dict.fromkeys(map(str, self._deploy.findings)):
             self._warn(line)
         return plan
@@ -66,6 +67,9 @@ class Executor(MigrationExecutor):
             self.loader.finish(list(operations), self._announce)
             self.progress_callback("apply_success", migration)
             state = None
+        reverted = {id(one) for step, is_back in plan if is_back for one in step.operations}
+        if not fake and (waiting := [one for one in self.loader.waiting() if id(one) in reverted]):
+            clear_orphans(self.connection, waiting, self.loader.state())
         with keeping_defaults(self.connection, self._deploy.tables):
             return super().migrate(targets, plan, state, fake, fake_initial)
 
@@ -96,7 +100,7 @@ class Executor(MigrationExecutor):
         self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names]).delete()
 
 
-def _refusal(findings: list[Finding]) -> str:
+def _refusal(findings: list[Finding], erased: list[Postponed]) -> str:
     names = dict.fromkeys(str(one.migration) for one in findings)
     return "\n".join(
         [
@@ -108,5 +112,6 @@ def _refusal(findings: list[Finding]) -> str:
             "  MIGRATION_STAGES_OVERRIDE = {",
             *(f'      "{name}": Stage.PRE_DEPLOY,' for name in names),
             "  }",
+            *(f"That runs {one} at once, which erases its data." for one in erased),
         ]
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import Any
@@ -10,7 +10,8 @@ from typing import Any
 from django.db import migrations, models
 from django.db.backends.base.operations import BaseDatabaseOperations
 
-from peerupgrade.integrations.django.defaults import has_db_default, has_shared_default
+from peerupgrade.core.model.names import escape_control_characters
+from peerupgrade.integrations.django.defaults import has_db_default, has_shared_default, is_token
 from peerupgrade.integrations.django.operations import RENAMES, flattened
 from peerupgrade.integrations.django.schema import Place, Schema, family
 
@@ -44,6 +45,9 @@ class OldRelease:
 
     def hazards(self, operation: Any, before: Schema, after: Schema) -> Iterator[Hazard]:
         """Yield the hazards of an operation that turns one schema into another."""
+        if isinstance(operation, migrations.AlterModelOptions):  # `managed` changes no table
+            self.places |= after.places.keys() - before.places.keys()
+            return
         for table, model in before.tables.items():
             if Place(table) not in self.places or after.tables.get(table) is model:
                 continue
@@ -86,7 +90,7 @@ class OldRelease:
     def _of_known_column(
         self, operation: Any, place: Place, old: Any, new: Any
     ) -> Iterator[Hazard]:
-        replace = "Add a field with another name, copy the data, and remove the old field."
+        replace = "Add a field with another name, copy the data, and remove the old field later."
         if family(old, self.connection) != family(new, self.connection):
             yield Hazard(f"The old release expects another type in {place}.", replace)
         elif _target(new) not in ("", _target(old)) and isinstance(
@@ -104,7 +108,7 @@ class OldRelease:
         if new.null or has_db_default(new) or new.db_returning or getattr(new, "generated", False):
             return True
         if old and not old.null and family(old, self.connection) == family(new, self.connection):
-            return True  # it was judged when it became required
+            return is_token(old) or not is_token(new)  # it was judged when it became required
         if isinstance(new, models.OrderWrt):
             return True  # Django adds it with the default 0
         for one in flattened(operation):
@@ -112,6 +116,26 @@ class OldRelease:
                 # A one-off default of a relation would assign new rows to an arbitrary owner.
                 return not new.is_relation and has_shared_default(one.field)
         return has_shared_default(new)
+
+
+def restricted(place: Place, rules: Sequence[object]) -> Hazard:
+    """Return the hazard of keeping a removed column under these checks and indexes."""
+    names = escape_control_characters(" and ".join(f"the {one}" for one in rules))
+    return Hazard(
+        f"The old release still uses {place}, but {names} may reject the rows of the new release,"
+        " which has no value for that column.",
+        f"Drop {names} before this operation, in a migration that is not postponed.",
+    )
+
+
+def copied(place: Place, migration: Any) -> Hazard:
+    """Return the hazard of keeping a column or a table that the code of a migration may copy."""
+    return Hazard(
+        f"The code in {migration} may copy {place}. What the old release writes there after the"
+        " copy would be lost.",
+        "Remove it in a later release. If its data moves, write to both places until then; see"
+        ' "Move data" in `peerupgrade guide django`.',
+    )
 
 
 def _loss(operation: Any, place: Place, *, is_renamed: bool = True) -> Hazard:

@@ -10,16 +10,21 @@ from django.db import transaction
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
+from django.db.migrations.utils import resolve_relation
 
 from peerupgrade.integrations.django.defaults import keeping_defaults
 from peerupgrade.integrations.django.operations import (
     Subject,
     attributes_added,
+    inheriting,
     is_opaque,
     labels,
     overlap,
+    subjects,
+    targets,
 )
-from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed, table_of
+from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
+from peerupgrade.integrations.django.schema import table_of
 
 Key = tuple[str, str]
 
@@ -47,6 +52,9 @@ class History(MigrationLoader):
             if key in self.graph.nodes and all(parts) and _waiting_in(parts):
                 squashed.operations = [one for part in parts for one in part.operations]
                 self._squashed_into |= dict.fromkeys(map(key_of, parts), key)
+        self._find_reused_names()
+        self._present: Any = None
+        self._final: Any = None
         for postponed in self.waiting():
             postponed.make_way(self.added_after(postponed))
 
@@ -58,15 +66,27 @@ class History(MigrationLoader):
                 if postponed.row in self.applied_migrations:
                     migration.operations[index] = postponed
 
+    def _find_reused_names(self) -> None:
+        """Note which subjects of each operation come up again later, in one pass."""
+        steps = [(_original(one), m.app_label) for m in self.ordered for one in m.operations]
+        relatives = {model for step in steps for model in inheriting(*step)}
+        self._added_after: dict[int, set[Subject]] = {}
+        self._changed_after: set[int] = set()
+        added: set[Subject] = set()
+        changed: set[Subject] = set()
+        for operation, app in reversed(steps):
+            own = {one for one in subjects(operation, app) if one.part}
+            self._added_after[id(operation)] = own & added
+            if own & changed:
+                self._changed_after.add(id(operation))
+            changed |= own
+            for one in attributes_added(operation, app):  # a child shares its parent's names
+                holders = relatives if one[:2] in relatives else [one[:2]]
+                added |= {Subject(*holder, one.part) for holder in holders}
+
     def added_after(self, operation: Any) -> set[Subject]:
-        """Return the attributes that models get from the operations after the given one."""
-        found: set[Subject] = set()
-        for migration in reversed(self.ordered):
-            for one in reversed(migration.operations):
-                if one is operation:
-                    return found
-                found |= attributes_added(_original(one), migration.app_label)
-        return found
+        """Return the subjects of an operation that later operations add as attributes again."""
+        return self._added_after[id(_original(operation))]
 
     def applied(self) -> list[Any]:
         """Return the migrations that the database has recorded, in order."""
@@ -132,7 +152,7 @@ class History(MigrationLoader):
             on_start: Is called with the migration before the database is touched.
         """
         connection, migration = self.connection, operations[0].migration
-        final = self.state(is_final=True)
+        final = self._final = self._final or self.state(is_final=True)
         # Building the models takes seconds in a large project, so no table is locked meanwhile.
         steps = [(one, *self._states_around(one)) for one in operations]
         on_start(migration)
@@ -149,6 +169,16 @@ class History(MigrationLoader):
 
     def _states_around(self, operation: Postponed) -> tuple[Any, Any]:
         """Mark an operation as done, and return the states before and after that."""
+        if operation.is_prepared and (
+            operation.alias or id(operation.operation) not in self._changed_after
+        ):
+            # Its place in the history does not matter, so the history is not replayed for it.
+            self._present = self._present or self.state()
+            before = excerpt(self._present, operation.model)
+            operation.remainder.state_forwards(operation.key[0], self._present)
+            operation.is_done = True
+            return before, excerpt(self._present, operation.model)
+        self._present = None
         waiting = self.waiting()
         for one in waiting:  # code may read the relations that are removed after it
             one.is_hidden = not is_opaque(operation.operation)
@@ -159,6 +189,21 @@ class History(MigrationLoader):
             one.is_hidden = True
         _ = before.apps, after.apps
         return before, after
+
+
+def excerpt(state: Any, key: Key) -> Any:
+    """Return a state in which only one model and those that it needs are built."""
+    part, wanted = ProjectState(real_apps=state.real_apps), [key]
+    while wanted:
+        one = wanted.pop()
+        if one not in part.models and (model := state.models.get(one)):
+            part.add_model(model.clone())
+            wanted += [target[:2] for target in targets(model.fields.values(), *one)]
+            wanted += [
+                resolve_relation(base, *one) for base in model.bases if isinstance(base, str)
+            ]
+    _ = part.apps
+    return part
 
 
 def key_of(migration: Any) -> Key:

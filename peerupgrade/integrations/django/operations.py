@@ -41,6 +41,12 @@ def stage_of(migration: Any) -> str:
     return AFTER if is_late else ""
 
 
+def accepts_errors(migration: Any, operation: Any) -> bool:
+    """Return whether the author lets an operation run even if it breaks the old release."""
+    override = getattr(settings, "MIGRATION_STAGES_OVERRIDE", {}).get(str(migration))
+    return BEFORE in (stage_of(migration), own_stage(operation), _name(override))
+
+
 def own_stage(operation: Any) -> str:
     """Return the name of the stage that django-syzygy has written into an operation; or ""."""
     return _name(getattr(operation, "stage", None))
@@ -127,10 +133,22 @@ def attributes_added(operation: Any, app: str) -> set[Subject]:
     for one in flattened(operation):
         if isinstance(one, migrations.AddField | migrations.RenameField):
             found.add(Subject(app, one.model_name_lower, getattr(one, "new_name", one.name)))
+        elif isinstance(one, migrations.CreateModel) and inheriting(one, app):
+            found |= {Subject(app, one.name_lower, name) for name, _ in one.fields}
         for field in _fields(one):
             model = getattr(one, "model_name", one.name).lower()
             for target in targets([field], app, model):
                 found.add(target._replace(part=field.remote_field.related_name or model))
+    return found
+
+
+def inheriting(operation: Any, app: str) -> set[tuple[str, str]]:
+    """Return a model that an operation creates and its parents, if it has any."""
+    found = set()
+    for one in flattened(operation):
+        for base in getattr(one, "bases", ()):
+            if isinstance(base, str):
+                found |= {(app, one.name_lower), resolve_relation(base, app, one.name_lower)}
     return found
 
 

@@ -7,7 +7,7 @@ event loop, so call these functions through `in_database_thread`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -18,15 +18,26 @@ from django.conf import settings
 from django.db import connections, migrations, router
 from django.db.migrations.executor import MigrationExecutor
 from django.db.migrations.loader import MigrationLoader
+from django.db.migrations.recorder import MigrationRecorder
+from django.db.migrations.state import ProjectState
 
 from peerupgrade.core.raising.contractions import Wait
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.django.apps import APP, is_installed
+from peerupgrade.integrations.django.catalog import VENDORS
 from peerupgrade.integrations.django.connections import limit_waits, migration_lock
-from peerupgrade.integrations.django.history import History, Key, key_of
+from peerupgrade.integrations.django.defaults import can_fill, keeping_defaults
+from peerupgrade.integrations.django.history import History, Key, excerpt, key_of
+from peerupgrade.integrations.django.obstacles import obstacle_of
 from peerupgrade.integrations.django.operations import AFTER, REMOVALS, own_stage, stage_of
-from peerupgrade.integrations.django.postponed import Postponed
-from peerupgrade.integrations.django.schema import Place, stored_models
+from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
+from peerupgrade.integrations.django.schema import (
+    Place,
+    freed_by,
+    place_of,
+    stored_models,
+    table_of,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +51,7 @@ class Migration:
         needs: The pending migrations that must run before it.
         obstacle: Why it must not run, whatever the cluster allows.
         is_post_deploy: False if it should have been applied before this release started.
+        sets_not_null: Whether it makes a field required.
     """
 
     key: Key
@@ -48,6 +60,7 @@ class Migration:
     needs: tuple[Key, ...] = ()
     obstacle: Wait | None = None
     is_post_deploy: bool = True
+    sets_not_null: bool = False
 
     def __str__(self) -> str:
         return ".".join(self.key)
@@ -80,6 +93,22 @@ def post_deploy_migrations(database: str) -> list[Migration]:
         for key, migration in sorted(MigrationLoader(None).disk_migrations.items())
         if may_wait(migration)
     ]
+
+
+def removed_but_mapped(database: str) -> list[str]:
+    """Return what the migrations remove but this process uses. The database is not asked."""
+    graph, state, removed = MigrationLoader(None).graph, ProjectState(), set()
+    for key in dict.fromkeys(
+        key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf)
+    ):
+        for operation in graph.nodes[key].operations:
+            removed |= freed_by(operation, key[0], state)
+            operation.state_forwards(key[0], state)
+    removed &= _mapped_places(connections[database]).keys()
+    for model in state.models.values() if removed else ():
+        if model.options.get("managed", True):  # a later migration may have used the name again
+            removed -= {Place(table_of(model)), *(place_of(model, name) for name in model.fields)}
+    return sorted(map(str, removed))
 
 
 def _release(migration: Any) -> object:
@@ -124,8 +153,14 @@ def _partly_applied(history: History) -> Iterator[Migration]:
             mapped[place] for one in own for place in sorted(one.places(state)) if place in mapped
         )
         obstacle = _still_mapped(kept) or _overtaken(history, own)
+        obstacle = obstacle or obstacle_of(history.connection, own, state)
         yield Migration(
-            key, _release(own[0].migration), tuple(follows), tuple(sorted(needs)), obstacle
+            key,
+            _release(own[0].migration),
+            tuple(follows),
+            tuple(sorted(needs)),
+            obstacle,
+            sets_not_null=any(one.is_not_null for one in own),
         )
 
 
@@ -184,6 +219,51 @@ def _mapped_names(app: str, operations: list[Any]) -> Iterator[str]:
                 meta = apps.get_model(app, operation.model_name)._meta
                 stored = (*meta.local_concrete_fields, *meta.local_many_to_many)
                 yield from (str(field) for field in stored if field.name == operation.name)
+
+
+def unattended(database: str, attended: Collection[str]) -> Wait | None:
+    """Name an operation that waits in a database for which nobody calls `migrate_after_deploy`."""
+
+    def rows(alias: str) -> set[tuple[Key, object]]:
+        found = MigrationRecorder(connections[alias]).applied_migrations()
+        return {(key, row.applied) for key, row in found.items() if key[0].startswith(ROW_PREFIX)}
+
+    if connections[database].vendor not in VENDORS or not (own := rows(database)):
+        return None
+    keys = dict(own.difference(*map(rows, attended)))  # a replica has the rows of its primary
+    for one in History(connections[database]).waiting():
+        if one.row in keys:
+            return Wait(
+                f"the migration {one.migration} waits in the database {database!r}, because the"
+                f" program does not call `migrate_after_deploy(node, {database!r})`",
+                needs_operator=True,
+            )
+    return None
+
+
+def fill_required(database: str) -> Wait | None:
+    """Fill the rows with NULL in the fields that become required, and name one that has no default.
+
+    This cannot wait for the bake time, because such rows may cause the errors that prolong it.
+    """
+    connection = connections[database]
+    history = History(connection)
+    state, final, waiting = history.state(), history.state(is_final=True), history.waiting()
+    wait = None
+    for index, one in enumerate(waiting):
+        if not one.is_not_null or one.is_overruled(final) or _overtaken(history, [one]):
+            continue
+        follows_code = any(history.may_affect(code, one.key) for code in waiting[:index])
+        if follows_code or not one.has_null(connection, state):
+            continue
+        with keeping_defaults(connection), ExitStack() as stack:
+            limit_waits(connection, stack, "apply_start", one.migration)
+            one.fill(connection.schema_editor(), excerpt(state, one.model))
+        if not can_fill(one.operation.field):
+            place = place_of(state.models[one.model], one.operation.name)
+            reason = f"the migration {one.migration} waits, because some rows have NULL in {place}"
+            wait = Wait(f"{reason}, which has no default. Fill those rows", needs_operator=True)
+    return wait
 
 
 def apply(database: str, key: Key) -> bool:

@@ -7,24 +7,35 @@ database, in the tables of a new app, or for a field that one deploy both adds a
 An operation may need one that waits, for example to reuse the name of its column. The waiting one
 then has to run early, which harms the old release and takes the author's consent. The rehearsal
 starts over with that knowledge, so that one attempt to deploy names every problem.
+
+A removal cannot wait if that would lose writes, or break the new release. It is then refused, too,
+and with the author's consent it runs at once, as with plain `migrate`.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Any
 
+from django.core.exceptions import FieldError
 from django.db import migrations
 
-from peerupgrade.integrations.django.defaults import has_db_default, has_shared_default
-from peerupgrade.integrations.django.hazards import Hazard, OldRelease
+from peerupgrade.integrations.django.copies import Code
+from peerupgrade.integrations.django.defaults import (
+    can_fill,
+    has_db_default,
+    keeping_defaults,
+)
+from peerupgrade.integrations.django.hazards import Hazard, OldRelease, copied, restricted
 from peerupgrade.integrations.django.history import History, Key, key_of
 from peerupgrade.integrations.django.operations import (
     AFTER,
-    BEFORE,
     REMOVALS,
     RENAMES,
+    accepts_errors,
     flattened,
     is_opaque,
     labels,
@@ -33,8 +44,8 @@ from peerupgrade.integrations.django.operations import (
     stage_of,
     subjects,
 )
-from peerupgrade.integrations.django.postponed import Postponed, can_abandon, place_of, table_of
-from peerupgrade.integrations.django.schema import Place, Schema, schema_of
+from peerupgrade.integrations.django.postponed import Postponed, can_abandon
+from peerupgrade.integrations.django.schema import Place, Schema, place_of, schema_of, table_of
 
 _TABLE_RENAMES = (migrations.RenameModel, migrations.AlterModelTable)
 
@@ -50,8 +61,7 @@ class Finding:
     @property
     def is_refused(self) -> bool:
         """Whether the operation breaks the old release without the consent of its author."""
-        stages = (stage_of(self.migration), own_stage(self.operation))
-        return bool(self.hazard.remedy) and BEFORE not in stages
+        return bool(self.hazard.remedy) and not accepts_errors(self.migration, self.operation)
 
     def __str__(self) -> str:
         return f"{self.migration} ({self.operation.describe()}): {self.hazard.text}"
@@ -65,11 +75,13 @@ class Deploy:
         findings: The hazards for the old release.
         early: The operations from earlier deploys that have to run first.
         tables: The tables that the old release uses.
+        erased: The removals that run at once if the author accepts the refused operations.
     """
 
     findings: list[Finding] = field(default_factory=list)
     early: list[Postponed] = field(default_factory=list)
     tables: set[str] = field(default_factory=set)
+    erased: list[Postponed] = field(default_factory=list)
 
 
 def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
@@ -80,7 +92,7 @@ def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
     early: set[Key] = set()
     needs = []
     while True:
-        rehearsal = _Rehearsal(history, early)
+        rehearsal = _Rehearsal(history, early, [one for one in waiting if one.row in early])
         try:
             planned = {one: rehearsal.run(one) for one in history.ordered if one in due}
             break
@@ -97,11 +109,8 @@ def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
         needs + rehearsal.findings,
         [one for one in waiting if one.row in early],
         {place.table for place in rehearsal.old.places},
+        [one for one in rehearsal.hastened if isinstance(one.operation, REMOVALS)],
     )
-
-
-def _can_fill(required: Any) -> bool:
-    return required.has_default() or has_db_default(required) or has_shared_default(required)
 
 
 class _NeedError(Exception):
@@ -109,16 +118,33 @@ class _NeedError(Exception):
         remedy = f"Deploy {needed.migration} first, and this operation once that has run."
         if needed.row in history.applied_migrations:
             remedy = "Deploy again once that has run; `peerupgrade why` says what it waits for."
+            if isinstance(needed.operation, REMOVALS):
+                remedy += _way_back(history, needed)
         elif needed.migration is migration:
             remedy = "Use another name, or move this operation to a later release."
+            if isinstance(operation, (*REMOVALS, migrations.AlterModelOptions)):
+                remedy = "Move this operation to a later release."
         if is_opaque(operation):
             remedy += " Or let this migration wait, too, with `stage = Stage.POST_DEPLOY`."
         text = f"It needs {needed}, which should wait until the old release is gone."
         self.finding, self.needed = Finding(migration, operation, Hazard(text, remedy)), needed
 
 
+def _way_back(history: History, removal: Postponed) -> str:
+    app = removal.key[0]
+    node = history.graph.node_map.get(removal.key)
+    if not (earlier := [one.key[1] for one in getattr(node, "parents", ()) if one.key[0] == app]):
+        return ""
+    command = shlex.join(["manage.py", "migrate", app, max(earlier)])
+    return (
+        " After a rollback, it never runs. To keep the data in that case, take its migration and"
+        f" all later ones back with `{command}`, and then delete both the removal and any"
+        " operation that undoes it from your migrations."
+    )
+
+
 class _Rehearsal:
-    def __init__(self, history: History, early: set[Key]) -> None:
+    def __init__(self, history: History, early: set[Key], hastened: list[Postponed]) -> None:
         self._history, self._early = history, early
         self._state = history.state()
         self._initial = self._schema = self._schema_of(self._state)
@@ -126,6 +152,15 @@ class _Rehearsal:
         self.old = OldRelease(history.connection, set(self._schema.places))
         self.waiting = history.waiting()
         self.findings: list[Finding] = []
+        self.hastened = hastened
+        self._done = [(one.migration, one.operation) for one in hastened]
+        self._deleted = {
+            (migration.app_label, one.name_lower)
+            for migration in history.unapplied()
+            for one in migration.operations
+            if isinstance(one, migrations.DeleteModel)
+        }
+        self._code = cache(Code)
 
     def _schema_of(self, state: Any) -> Schema:
         return schema_of(state.apps, self._history.connection)
@@ -139,15 +174,78 @@ class _Rehearsal:
             if type(operation).__name__ == "PostAddField":
                 continue  # with it, django-syzygy drops a default under Django 4.2
             postponed = self._postpone(migration, label, operation)
-            if postponed and postponed.row in self._early:
-                hazards = [Hazard(one.text) for one in self._step(migration, operation, None)]
+            if postponed and (hazards := self._hasten(postponed)) is not None:
+                self.hastened.append(postponed)
                 postponed = None
             else:
                 hazards = self._step(migration, operation, postponed)
+            if not postponed:
+                self._done.append((migration, operation))
             findings += [Finding(migration, operation, hazard) for hazard in hazards]
             planned.append(postponed or operation)
         self.findings += [one for one in findings if not self._is_undone(one)]
         return planned
+
+    def _hasten(self, one: Postponed) -> list[Hazard] | None:
+        """If an operation cannot wait after all, rehearse it now, and return its hazards."""
+        harm = None
+        if one.row not in self._early:
+            if not one.is_prepared or one.is_not_null:
+                return None
+            if not (harm := self._lost_writes(one) or self._rejected_writes(one)):
+                return None
+        hazards = self._step(one.migration, one.operation, None)
+        return [harm] if harm else [Hazard(hazard.text) for hazard in hazards]
+
+    def _lost_writes(self, removal: Postponed) -> Hazard | None:
+        model, operation = self._state.models[removal.model], removal.operation
+        name = operation.name if isinstance(operation, migrations.RemoveField) else ""
+        place = place_of(model, name) if name else Place(table_of(model))
+        if place not in self.old.places:
+            return None
+
+        def may_copy(migration: Any, step: Any) -> bool:
+            return is_opaque(step) and self._code(step).may_read(
+                model,
+                name,
+                follows_app=model.app_label in dict(self._history.ancestors(key_of(migration))),
+            )
+
+        applied = self._history.applied_migrations
+        for migration, step in self._done:
+            if may_copy(migration, step):
+                hazard = copied(place, migration)
+                return Hazard(hazard.text) if key_of(migration) in applied else hazard
+        # A late copy would overwrite what the new release has written to the new place alone.
+        added = self._schema.places.keys() - self.old.places
+        names = [one.column for one in added if Place(one.table) not in added]
+        names += [
+            one.__name__ for table, one in self._schema.tables.items() if Place(table) in added
+        ]
+        for one in self.waiting:
+            if may_copy(one.migration, one.operation) and (
+                one.row in applied or self._code(one.operation).may_write(names)
+            ):
+                raise _NeedError(self._history, removal.migration, operation, one)
+        return None
+
+    def _rejected_writes(self, removal: Postponed) -> Hazard | None:
+        if not (removed := removal.removed_field(self._state)):
+            return None
+
+        def drops(step: Any, name: str) -> bool:
+            is_named = any(getattr(one, "name", "") == name for one in flattened(step))
+            return is_named or (is_opaque(step) and self._code(step).may_drop(name))
+
+        with keeping_defaults(connection := self._history.connection):
+            rules = connection.schema_editor().foresee(
+                removed.model, removed, lambda name: any(drops(one, name) for _, one in self._done)
+            )
+        for one in self.waiting:
+            if any(drops(one.operation, rule.name) for rule in rules):
+                raise _NeedError(self._history, removal.migration, removal.operation, one)
+        place = Place(removed.model._meta.db_table, removed.column)
+        return restricted(place, rules) if rules else None
 
     def _is_undone(self, finding: Finding) -> bool:
         """Return whether a hazard is over at the end of its transaction, and so never met."""
@@ -170,6 +268,7 @@ class _Rehearsal:
         ):
             postponed = Postponed(migration, label, operation, is_prepared=True)
             postponed.make_way(self._history.added_after(operation))
+            postponed.loses_table = postponed.model in self._deleted
             postponed.may_fill = not self._code_before(migration)
             postponed.refuses_null = postponed.may_fill and not (
                 own_stage(operation) == AFTER or self._is_awaited(migration.app_label, operation)
@@ -246,17 +345,25 @@ class _Rehearsal:
         if not postponed or postponed.is_prepared:
             app, before = migration.app_label, self._schema
             if not (needed := self._needed_for_state(migration, operation, postponed)):
-                hazards = self._advance(app, operation, postponed)
-                needed = self._needed_for_tables(migration, operation, before, hazards)
+                try:
+                    hazards = self._advance(app, operation, postponed)
+                    needed = self._needed_for_tables(migration, operation, before, hazards)
+                except FieldError as error:  # a parent and its child would both have a field
+                    if not (needed := self._needed_for_clash(str(error).lower())):
+                        raise
             if needed:
                 raise _NeedError(self._history, migration, operation, needed)
             if is_opaque(operation) and self._may_touch_old_tables(migration):
                 hazards.append(Hazard("Its effect on the old release was not examined."))
         if postponed:
-            if postponed.is_not_null and not _can_fill(operation.field):
+            if postponed.is_not_null and not can_fill(operation.field):
                 hazards.append(Hazard("It has no default, so it will fail while any row has NULL."))
             self.waiting.append(postponed)
         return hazards
+
+    def _needed_for_clash(self, message: str) -> Postponed | None:
+        removals = (one for one in self.waiting if isinstance(one.operation, REMOVALS))
+        return next((one for one in removals if repr(one.operation.name_lower) in message), None)
 
     def _may_touch_old_tables(self, migration: Any) -> bool:
         return not self._history.ancestors(key_of(migration)).isdisjoint(
@@ -300,6 +407,14 @@ class _Rehearsal:
         if (loses_name or is_opaque(operation)) and (code := self._code_before(migration)):
             return code[0]
         own = subjects(operation, migration.app_label)
+        if isinstance(operation, migrations.AlterModelOptions) and not operation.options.get(
+            "managed", True
+        ):
+            # Django would skip whatever still waits for this model.
+            key = (migration.app_label, operation.name_lower)
+            for one in self.waiting:
+                if any(subject.part and subject[:2] == key for subject in one.subjects):
+                    return one
         # After a preparation, only the names of fields and models are still in the way.
         is_naming = loses_name or any(
             isinstance(one, migrations.CreateModel) for one in flattened(operation)

@@ -17,10 +17,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import blake2b
 
+from django.conf import settings
 from django.db import Error as DatabaseError
 from msgspec.structs import replace
 
@@ -33,8 +35,11 @@ from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.pending import (
     Migration,
     apply,
+    fill_required,
     post_deploy_migrations,
     read_pending,
+    removed_but_mapped,
+    unattended,
 )
 from peerupgrade.runtime.life.catching_up import read_contraction_limits
 from peerupgrade.runtime.node import Node, internals_of
@@ -42,8 +47,11 @@ from peerupgrade.runtime.program.hook_callbacks import StepContext
 
 _log = logging.getLogger("peerupgrade")
 
+_PREFIX = "post-deploy-"
 _CHECK_S = 5.0
 _PAUSE_S = 2.0
+_FILL_SHARE = 0.1  # of the time, for all members together; each search for NULL reads a whole table
+_FILL_PAUSE_MAX_S = 60.0
 
 
 class PostDeploy:
@@ -51,30 +59,36 @@ class PostDeploy:
 
     def __init__(self, node: Node, alias: str) -> None:
         self._node, self._alias = node, alias
-        self.name = f"post-deploy-{alias}"
+        self.name = _PREFIX + alias
         self.fingerprint = ""
+        self._next_fill_s = 0.0
+        self._unfilled: Wait | None = None
 
     async def register(self) -> None:
         """Add the hooks and the database to the node. Only at its start is Django surely set up."""
         if self.fingerprint:
             return
-        self._add(await in_database_thread(post_deploy_migrations, self._alias))
+        self._add(*await in_database_thread(self._read))
 
     def register_late(self) -> None:
         """Add them to a node that already runs. A mistake in the set-up does not stop it."""
         if self._node.settings.standalone:
             return
         try:
-            self._add(post_deploy_migrations(self._alias))
+            self._add(*self._read())
         except ConfigError as error:
             _log.error("No post-deploy migration will run: %s", error)
         else:
             internals_of(self._node).process.lifetime.registered()
 
-    def _add(self, migrations: Sequence[Migration]) -> None:
+    def _read(self) -> tuple[list[Migration], list[str]]:
+        return post_deploy_migrations(self._alias), removed_but_mapped(self._alias)
+
+    def _add(self, migrations: Sequence[Migration], still_used: Sequence[str]) -> None:
         for release in set(filter(None, map(self._release, migrations))):
             self._node.migration(str(release), name=self.name, last=True)(self._after_raise)
-        names = " ".join(map(str, migrations))
+        # A member whose models still use a removed column counts as another release.
+        names = " ".join([*map(str, migrations), *still_used])
         self.fingerprint = blake2b(names.encode(), digest_size=6).hexdigest()
         internals_of(self._node).application.databases.append(self)
 
@@ -103,7 +117,7 @@ class PostDeploy:
         """Run the due migrations that no hook will run, once the cluster allows it."""
         pending = await in_database_thread(read_pending, self._alias)
         installed = internals_of(self._node).membership.config.installed
-        due, waits = [], []
+        due, waits = [], [await self._fill(pending, limits)]
         for migration in pending:
             release = self._release(migration)
             if not migration.is_post_deploy:
@@ -119,8 +133,34 @@ class PostDeploy:
                 waits.append(_named(migration, Wait(f"the upgrade to {installed} is not complete")))
             elif release is None or release <= limits.data:
                 due.append(migration)
-        wait = await self._run(due, limits.halt or limits.doubt)
-        return _worst([wait, *waits])
+            elif migration.sets_not_null or migration.obstacle:  # its hook comes too late for these
+                wait = migration.obstacle or Wait(f"the upgrade to {release} is not complete")
+                waits.append(_named(migration, wait))
+        waits.insert(0, await self._run(due, limits.halt or limits.doubt))
+        return _worst(waits) or await self._unattended()
+
+    async def _fill(self, pending: Sequence[Migration], limits: ContractionLimits) -> Wait | None:
+        if not any(migration.sets_not_null for migration in pending):
+            return None
+        if (began_s := time.monotonic()) >= self._next_fill_s:
+            try:
+                self._unfilled = await in_database_thread(fill_required, self._alias)
+            except Exception as error:  # noqa: BLE001 - other migrations can still run
+                reason = f"filling the rows with NULL in a required field {_failure(error)}"
+                self._unfilled = Wait(reason, needs_operator=True)
+            pause_s = (time.monotonic() - began_s) * len(limits.members) / _FILL_SHARE
+            self._next_fill_s = time.monotonic() + min(pause_s, _FILL_PAUSE_MAX_S)
+        return self._unfilled
+
+    async def _unattended(self) -> Wait | None:
+        names = {one.name for one in internals_of(self._node).application.databases}
+        attended = {alias for alias in settings.DATABASES if _PREFIX + alias in names}
+        for alias in sorted(settings.DATABASES.keys() - attended):
+            with suppress(Exception):  # this process may lack the driver, or the right to connect
+                async with asyncio.timeout(_CHECK_S):
+                    if wait := await in_database_thread(unattended, alias, attended):
+                        return wait
+        return None
 
     async def _after_raise(self, context: StepContext) -> None:
         version = self._node.scheme.parse(context.version)
@@ -183,13 +223,15 @@ class PostDeploy:
         try:
             is_applied = await in_database_thread(apply, self._alias, migration.key)
         except Exception as error:
-            cause = str(error).strip().partition("\n")[0]
-            raise DataError(
-                f"{migration} has failed with {type(error).__name__}: {cause}"
-            ) from error
+            raise DataError(f"{migration} {_failure(error)}") from error
         if is_applied:
             _log.info("The post-deploy migration %s is applied.", migration)
         return is_applied
+
+
+def _failure(error: Exception) -> str:
+    cause = str(error).strip().partition("\n")[0]
+    return f"has failed with {type(error).__name__}: {cause}"
 
 
 def _worst(waits: Sequence[Wait | None]) -> Wait | None:

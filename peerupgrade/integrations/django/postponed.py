@@ -18,19 +18,22 @@ migration. Django ignores the row, because it names no installed app.
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from copy import copy
 from typing import Any
 
 from django.core.management import CommandError
-from django.db import connection, migrations, models
-from django.db.backends.utils import strip_quotes, truncate_name
+from django.db import migrations, models
 from django.db.migrations.operations.base import Operation
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.utils import resolve_relation
 
+from peerupgrade.integrations.django.catalog import asking, casualties
 from peerupgrade.integrations.django.defaults import has_db_default
-from peerupgrade.integrations.django.operations import REMOVALS, Subject, subjects, targets
-from peerupgrade.integrations.django.schema import Place
+from peerupgrade.integrations.django.hazards import restricted
+from peerupgrade.integrations.django.operations import Subject, subjects, targets
+from peerupgrade.integrations.django.schema import Place, freed_by, place_of, table_of
+from peerupgrade.integrations.django.sqlite import keeping_hand_made
 
 ROW_PREFIX = "peerupgrade:"
 
@@ -47,7 +50,10 @@ class Postponed(Operation):
         alias: The name of a removed field in the state, if a later operation needs its own.
         may_fill: Whether NULL may be replaced by the default before the deploy.
         refuses_null: Whether a NULL that no default replaces stops the deploy.
+        loses_table: Whether the same deploy deletes the model, so that no rows are inserted.
         subjects: What it changes or refers to. It is complete once a state has passed through.
+        loosened: The relations that lose their constraints, as they were. It needs a state, too.
+        drops_required: Whether it removes a column that was NOT NULL. It needs a state, too.
     """
 
     def __init__(self, migration: Any, label: str, operation: Any, *, is_prepared: bool) -> None:
@@ -55,7 +61,8 @@ class Postponed(Operation):
         self.key: tuple[str, str] = (migration.app_label, migration.name)
         self.row = (f"{ROW_PREFIX}{migration}", f"{label} {'prepared' if is_prepared else 'whole'}")
         self.is_done, self.is_hidden, self.may_fill, self.alias = False, True, True, ""
-        self.refuses_null = False
+        self.refuses_null = self.loses_table = self.drops_required = False
+        self.loosened: dict[str, Any] = {}
         self.subjects = subjects(operation, migration.app_label)
 
     def __str__(self) -> str:
@@ -66,7 +73,8 @@ class Postponed(Operation):
         return f"After the deploy: {self.operation.describe()}"
 
     @property
-    def _model(self) -> tuple[str, str]:
+    def model(self) -> tuple[str, str]:
+        """The app and the name of the model, for an operation on a field or a whole model."""
         return self.key[0], getattr(self.operation, "model_name", self.operation.name).lower()
 
     @property
@@ -82,7 +90,7 @@ class Postponed(Operation):
             and self.subjects & added
         ):
             self.alias = f"{self.operation.name}_until_{self.key[1]}".replace("__", "_")
-            self.subjects = {Subject(*self._model, self.alias)}
+            self.subjects = {Subject(*self.model, self.alias)}
 
     def state_forwards(self, app_label: str, state: Any) -> None:
         """Change Django's state as the database was changed."""
@@ -96,25 +104,33 @@ class Postponed(Operation):
         if steps := self._preparation(before):
             if editor.connection.vendor == "postgresql":
                 editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
-            if isinstance(self.operation, migrations.RemoveField):
-                model = before.apps.get_model(*self._model)
-                if not (field := model._meta.get_field(self.operation.name)).many_to_many:
-                    editor.abandon(model, field)
-            migrations.SeparateDatabaseAndState(steps).database_forwards(
-                app_label, editor, before, after
-            )
+            with keeping_hand_made(editor, set()):
+                if (field := self.removed_field(before)) and (
+                    rules := editor.abandon(field.model, field)
+                ):
+                    hazard = restricted(Place(field.model._meta.db_table, field.column), rules)
+                    raise CommandError(f"{self}: {hazard.text} {hazard.remedy}")
+                migrations.SeparateDatabaseAndState(steps).database_forwards(
+                    app_label, editor, before, after
+                )
         if self.is_not_null and self.may_fill:
-            editor.fill(*self._required_field(after))
+            self.fill(editor, after)
         MigrationRecorder(editor.connection).record_applied(*self.row)
+
+    def removed_field(self, before: Any) -> Any:
+        """Return the field whose column the new release's inserts will leave out; or None."""
+        if self.loses_table or not isinstance(self.operation, migrations.RemoveField):
+            return None
+        field = before.apps.get_model(*self.model)._meta.get_field(self.operation.name)
+        return None if field.many_to_many else field
 
     def _check_rows(self, editor: Any, before: Any, after: Any) -> None:
         """Fail where plain `migrate` would, so that no release starts on rows it cannot use."""
         _, field = self._required_field(after)
         if has_db_default(field) or editor.effective_default(field) is not None:
             return
-        rows = models.QuerySet(before.apps.get_model(*self._model), using=editor.connection.alias)
-        if rows.filter(**{f"{field.name}__isnull": True}).exists():
-            place = place_of(before.models[self._model], field.name)
+        if self.has_null(editor.connection, before):
+            place = place_of(before.models[self.model], field.name)
             raise CommandError(
                 f"{self} makes the field required, but some rows have NULL in {place}."
                 " Give the field a default in this migration, or fill those rows first."
@@ -134,20 +150,44 @@ class Postponed(Operation):
             after: The state in which this operation is done.
             final: The state in which all waiting operations are done.
         """
-        operation = self.operation
-        if self.alias:
-            operation = copy(operation)
-            operation.name = self.alias
         if self.is_not_null:
-            model = final.models.get(self._model)
-            field = model and model.fields.get(operation.name)
-            if not field or field.null:
-                return  # a later migration has overruled it
-            editor.fill_each(*self._required_field(before))
-        operation.database_forwards(self.key[0], editor, before, after)
+            if self.is_overruled(final):
+                return
+            self.fill(editor, before)
+            if editor.connection.vendor == "postgresql":
+                editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
+        dropped = self.places(before)
+        # Django drops with CASCADE, and a view may have been created while the operation waited.
+        if problem := casualties(editor.connection, dropped):
+            raise CommandError(f"{self} cannot run as long as {problem}")
+        with keeping_hand_made(editor, dropped) if self.is_prepared else nullcontext():
+            self.remainder.database_forwards(self.key[0], editor, before, after)
+
+    @property
+    def remainder(self) -> Any:
+        """The operation, for the name that its field has while it waits."""
+        if self.alias:
+            return migrations.RemoveField(self.operation.model_name, self.alias)
+        return self.operation
+
+    def is_overruled(self, final: Any) -> bool:
+        """Return whether a later migration removes the required field, or allows NULL again."""
+        model = final.models.get(self.model)
+        field = model and model.fields.get(self.operation.name)
+        return bool(not field or field.null)
+
+    def has_null(self, connection: Any, state: Any) -> bool:
+        """Return whether a row has NULL in the field that becomes required."""
+        place = place_of(state.models[self.model], self.operation.name)
+        table, column = map(connection.ops.quote_name, place)
+        return bool(asking(connection)(f"SELECT 1 FROM {table} WHERE {column} IS NULL LIMIT 1"))  # noqa: S608
+
+    def fill(self, editor: Any, state: Any) -> None:
+        """Give its default to the rows with NULL in the field that becomes required."""
+        editor.fill(*self._required_field(state))
 
     def _required_field(self, state: Any) -> tuple[Any, Any]:
-        model = state.apps.get_model(*self._model)
+        model = state.apps.get_model(*self.model)
         field = copy(model._meta.get_field(self.operation.name))
         field.null, field.default = False, self.operation.field.default
         vars(field).pop("_get_default", None)  # Django's cache
@@ -155,22 +195,21 @@ class Postponed(Operation):
 
     def places(self, state: Any) -> set[Place]:
         """Return the names in the database that the operation will free."""
-        if not isinstance(self.operation, REMOVALS) or self._model not in state.models:
-            return set()
-        model = state.models[self._model]
-        if model.options.get("proxy") or not model.options.get("managed", True):
-            return set()
-        if isinstance(self.operation, migrations.RemoveField):
-            name = self.alias or self.operation.name
-            return {place_of(model, name)} if name in model.fields else set()
-        indexes = (*model.options["indexes"], *model.options["constraints"])
-        fields = {place_of(model, name) for name in model.fields}
-        return {Place(table_of(model)), *fields, *(Place(index.name) for index in indexes)}
+        return freed_by(self.remainder, self.key[0], state)
+
+    def tables(self, state: Any) -> list[str]:
+        """Return the tables that the operation is known to alter or to drop."""
+        if freed := self.places(state):
+            names = {table_of(one) for one in state.models.values()}
+            return sorted({one.table for one in freed if len(freed) == 1 or one.table in names})
+        keys = {one[:2] for one in self.subjects if one.part} & state.models.keys()
+        stored = (state.models[key] for key in keys)
+        return sorted(table_of(one) for one in stored if one.options.get("managed", True))
 
     def _preparation(self, state: Any) -> list[Any]:
         if not self.is_prepared:
             return []
-        operation, model = self.operation, state.models[self._model]
+        operation, model = self.operation, state.models[self.model]
         if isinstance(operation, migrations.AlterField):
             field = operation.field.clone()
             field.null = True
@@ -180,10 +219,11 @@ class Postponed(Operation):
         if isinstance(operation, migrations.RemoveField):
             return self._abandon_field(model, operation.name)
         bases = (
-            resolve_relation(base, *self._model) for base in model.bases if isinstance(base, str)
+            resolve_relation(base, *self.model) for base in model.bases if isinstance(base, str)
         )
         self.subjects |= {Subject(app, name, "") for app, name in bases}
-        self.subjects |= targets(model.fields.values(), *self._model)
+        self.subjects |= targets(model.fields.values(), *self.model)
+        self.loosened = {name: one for name, one in model.fields.items() if _is_enforced(one)}
         return [
             migrations.AlterField(model.name, name, self._unconstrained(field))
             for name, field in model.fields.items()
@@ -192,9 +232,11 @@ class Postponed(Operation):
 
     def _abandon_field(self, model: Any, name: str) -> list[Any]:
         field = self._unconstrained(model.fields[name])
-        self.subjects |= targets([field], *self._model)
+        self.subjects |= targets([field], *self.model)
+        if _is_enforced(model.fields[name]):
+            self.loosened = {self.alias or name: model.fields[name]}
         if not (field.many_to_many or field.primary_key or getattr(field, "generated", False)):
-            field.null = True
+            self.drops_required, field.null = not field.null, True
             if field.unique:
                 field.db_default = models.NOT_PROVIDED
         steps = [migrations.AlterField(model.name, name, field)]
@@ -235,20 +277,6 @@ def _has_constraint(field: Any) -> bool:
     return isinstance(field, models.ForeignKey)
 
 
-def table_of(model: Any) -> str:
-    """Return the table of a model in Django's state, without the cost of building its class."""
-    return model.options.get("db_table") or _shortened(f"{model.app_label}_{model.name_lower}")
-
-
-def place_of(model: Any, name: str) -> Place:
-    """Return the column of a field in Django's state, or the table of a many-to-many field."""
-    field = model.fields[name].clone()
-    if field.many_to_many:
-        usual = _shortened(f"{strip_quotes(table_of(model))}_{name}")
-        return Place(getattr(field, "db_table", None) or usual)
-    field.set_attributes_from_name(name)
-    return Place(table_of(model), field.column or name)
-
-
-def _shortened(name: str) -> str:
-    return str(truncate_name(name, connection.ops.max_name_length()))
+def _is_enforced(field: Any) -> bool:
+    holder = field.remote_field if field.many_to_many else field
+    return _has_constraint(field) and bool(holder.db_constraint)

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from django.db import models, router
+from django.db import DEFAULT_DB_ALIAS, connections, migrations, models, router
+from django.db.backends.utils import strip_quotes, truncate_name
 
 _FAMILIES = {
     "text": re.compile(r"varchar|char|text|citext"),
@@ -75,3 +76,38 @@ def family(field: Any, connection: Any) -> str:
         return str(field.get_internal_type())
     name = re.sub(r"\(.*\)", "", field.db_type(connection) or "")
     return next((group for group, names in _FAMILIES.items() if names.fullmatch(name)), name)
+
+
+def table_of(model: Any) -> str:
+    """Return the table of a model in Django's state, without the cost of building its class."""
+    return model.options.get("db_table") or _shortened(f"{model.app_label}_{model.name_lower}")
+
+
+def place_of(model: Any, name: str) -> Place:
+    """Return the column of a field in Django's state, or the table of a many-to-many field."""
+    field = model.fields[name].clone()
+    if field.many_to_many:
+        usual = _shortened(f"{strip_quotes(table_of(model))}_{name}")
+        return Place(getattr(field, "db_table", None) or usual)
+    field.set_attributes_from_name(name)
+    return Place(table_of(model), field.column or name)
+
+
+def _shortened(name: str) -> str:
+    return str(truncate_name(name, connections[DEFAULT_DB_ALIAS].ops.max_name_length()))
+
+
+def freed_by(operation: Any, app: str, state: Any) -> set[Place]:
+    """Return the names in the database that an operation frees if it runs in this state."""
+    if isinstance(operation, migrations.SeparateDatabaseAndState):
+        return {one for step in operation.database_operations for one in freed_by(step, app, state)}
+    if not isinstance(operation, migrations.RemoveField | migrations.DeleteModel):
+        return set()
+    model = state.models.get((app, getattr(operation, "model_name", operation.name).lower()))
+    if not model or model.options.get("proxy") or not model.options.get("managed", True):
+        return set()
+    if isinstance(operation, migrations.RemoveField):
+        return {place_of(model, operation.name)} if operation.name in model.fields else set()
+    indexes = (*model.options["indexes"], *model.options["constraints"])
+    fields = {place_of(model, name) for name in model.fields}
+    return {Place(table_of(model)), *fields, *(Place(index.name) for index in indexes)}

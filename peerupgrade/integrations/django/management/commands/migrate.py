@@ -2,24 +2,29 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from functools import partial
+from importlib import import_module
 from typing import Any
 
-from django.core.management import CommandError
+from django.apps import apps
+from django.core.management import CommandError, find_commands, get_commands
 from django.core.management.commands import migrate as django_migrate
 from django.db import connections
 from django.db.migrations.recorder import MigrationRecorder
+from django.db.models.signals import pre_migrate
 from syzygy import Stage
 from syzygy.management.commands import migrate as syzygy_migrate
 
+from peerupgrade.core.model.names import escape_control_characters
 from peerupgrade.integrations.django.apps import APP
 from peerupgrade.integrations.django.catalog import VENDORS
 from peerupgrade.integrations.django.connections import migration_lock
 from peerupgrade.integrations.django.executor import Executor
 from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.obstacles import deploy_warnings
 from peerupgrade.integrations.django.postponed import ROW_PREFIX
 
 
@@ -37,19 +42,33 @@ class _Migrate(django_migrate.Command):
         may_delete_lock = options["prune"] or options["migration_name"] == "zero"
         needs_lock = _waiting_rows(connection) and not (is_reading or may_delete_lock)
         original = django_migrate.MigrationExecutor  # Django offers no other way to replace it
-        django_migrate.MigrationExecutor = partial(
-            Executor, is_pre_deploy=is_pre_deploy, is_fake=options["fake"], warn=self._warn
-        )
+        executors = []
+
+        def executor(*given: Any) -> Executor:
+            settings = {"is_pre_deploy": is_pre_deploy, "is_fake": options["fake"]}
+            executors.append(Executor(*given, **settings, warn=self._warn))
+            return executors[-1]
+
+        def check_executor(**_: object) -> None:
+            if is_pre_deploy and not executors:
+                raise CommandError(
+                    f"The command in {type(self).__module__} has its own MigrationExecutor, which"
+                    " would postpone nothing. Let it use the executor of Django's `migrate`."
+                )
+
+        django_migrate.MigrationExecutor = executor
+        pre_migrate.connect(check_executor)
         try:
             with self._alone(connection) if needs_lock else nullcontext():
                 super().handle(*args, **options)
         finally:
             django_migrate.MigrationExecutor = original
+            pre_migrate.disconnect(check_executor)
         if options["verbosity"]:
             self._list_waiting(connection)
 
     def _warn(self, line: str) -> None:
-        self.stdout.write(line, self.style.WARNING)
+        self.stdout.write(escape_control_characters(line), self.style.WARNING)
 
     @contextmanager
     def _alone(self, connection: Any) -> Iterator[None]:
@@ -65,21 +84,50 @@ class _Migrate(django_migrate.Command):
     def _list_waiting(self, connection: Any) -> None:
         if not (rows := _waiting_rows(connection)):
             return
-        known = {one.row: str(one) for one in History(connection).waiting()}
+        history = History(connection)
+        known = {one.row: str(one) for one in history.waiting()}
         self.stdout.write("Postponed until the old release is gone:", self.style.MIGRATE_HEADING)
         for app, name in rows:
             foreign = f"{app.removeprefix(ROW_PREFIX)} ({name.rpartition(' #')[0]})"
             line = known.get((app, name), f"{foreign}, which only another release can run")
             self.stdout.write(f"  {line}")
+        for warning in deploy_warnings(connection, history.waiting(), history.state()):
+            self._warn(warning)
 
 
 class Command(syzygy_migrate.Command, _Migrate):
     """Django finds the command by this name."""
 
+    def __new__(cls, *_args: Any, **_options: Any) -> Any:
+        """Include the command of another app, because Django runs only that of the first app."""
+        if cls is not Command or not (hidden := _hidden_command()):
+            return super().__new__(cls)
+        if issubclass(hidden, cls):
+            return super().__new__(hidden)
+        if not issubclass(hidden, django_migrate.Command):
+            sys.stderr.write(
+                f"The command in {hidden.__module__} is skipped. To run it together with that of"
+                " peerupgrade, derive it from Django's `migrate`.\n"
+            )
+            return super().__new__(cls)
+        # It runs inside of ours, so that it cannot reach Django's command without our executor.
+        return super().__new__(type("Command", (cls, hidden), {"__module__": hidden.__module__}))
+
     def handle(self, *args: Any, **options: Any) -> None:
         """Run the command. django-syzygy must not trim the plan, so it is not told the stage."""
         is_pre_deploy = options.pop("stage") is Stage.PRE_DEPLOY
         super().handle(*args, stage=Stage.POST_DEPLOY, is_pre_deploy=is_pre_deploy, **options)
+
+
+def _hidden_command() -> Any:
+    """Return the class of the command that the project would have without our app; or None."""
+    if get_commands()["migrate"] != APP:
+        return None
+    for app in apps.get_app_configs():
+        if app.name not in (APP, "syzygy") and "migrate" in find_commands(f"{app.path}/management"):
+            found = import_module(f"{app.name}.management.commands.migrate").Command
+            return None if found is django_migrate.Command else found
+    return None
 
 
 def _waiting_rows(connection: Any) -> list[tuple[str, str]]:

@@ -1,0 +1,149 @@
+"""Finds out whether the code of a data migration may copy what a later operation removes.
+
+Such a removal cannot wait: whatever the old release writes after the copy would be dropped. The
+answer is needed before anything runs, so the code is only searched for names. It may read a name
+if it contains each word of that name, which also covers f"title_{language}". Code that can get at
+data without naming it, or that uses anything which cannot be searched, may read everything.
+"""
+
+from __future__ import annotations
+
+import dis
+import re
+import sys
+from functools import partial
+from itertools import pairwise
+from types import CodeType, FunctionType, ModuleType
+from typing import Any
+
+from django.db import migrations
+
+from peerupgrade.integrations.django.operations import flattened, is_opaque, targets
+from peerupgrade.integrations.django.schema import place_of, table_of
+
+_WORD = re.compile(r"[^\W\d_]+")
+_HARMLESS_MODULE = re.compile(r"django\.(db|utils|contrib\.postgres|core\.exceptions)\b|syzygy\b")
+_NAMELESS_PYTHON = re.compile(
+    r"_meta|__dict__|__import__|vars|dir|globals|eval|exec|open|read_text|import_\w+|environ"
+    r"|getenv|pickle|subprocess|introspection|callproc"
+)
+_NAMELESS_SQL = re.compile(
+    r"(select|returning|distinct|[.,])\s*\*|\b(call|perform|select)\s+(?!count|setval)[\w.\"]+\s*\("
+    r"|(to_jsonb?|jsonb?_agg|hstore)\s*\(|\bas\s+table\b|\bexecute\s",
+    re.IGNORECASE,
+)
+_MOVES_NO_DATA = re.compile(
+    r"\s*(drop|comment|create\s+(unique\s+|or\s+replace\s+)?(index|view)"
+    r"|alter\s+table(?!.*\busing\b))\b",
+    re.IGNORECASE | re.DOTALL,
+)
+
+
+class Code:
+    """The words in an operation that runs Python or SQL."""
+
+    def __init__(self, operation: Any) -> None:
+        self._words: set[str] = set()
+        self._drops = ""
+        self._seen: list[object] = []
+        self._is_obscure = False
+        for one in filter(is_opaque, flattened(operation)):
+            if isinstance(one, migrations.RunPython | migrations.RunSQL):
+                self._search(one.code if isinstance(one, migrations.RunPython) else one.sql)
+            self._use(type(one).__module__)
+
+    def mentions(self, *names: str) -> bool:
+        """Return whether the code may spell one of these names."""
+        return any(self._words.issuperset(_WORD.findall(name.lower())) for name in names if name)
+
+    def may_write(self, names: list[str]) -> bool:
+        """Return whether the code may write to one of these columns or models."""
+        return any(
+            self._is_obscure or self.mentions(one.removesuffix("_id")) for one in names if one
+        )
+
+    def may_drop(self, name: str) -> bool:
+        """Return whether the code may drop the index or constraint with this name."""
+        return self._is_obscure or name.lower() in self._drops or self.mentions(name)
+
+    def may_read(self, model: Any, name: str, *, follows_app: bool) -> bool:
+        """Return whether the code may read a field, or without a `name` any part of a model.
+
+        Args:
+            model: The model in Django's state.
+            name: The name of the field, or "".
+            follows_app: Whether the code's migration depends on one of the model's app.
+        """
+        names_model = self.mentions(model.name, table_of(model))
+        if not (follows_app or names_model):
+            return False
+        if self._is_obscure or (names_model and (not name or _has_methods(model))):
+            return True
+        names = []
+        for field in [model.fields[name]] if name else model.fields.values():
+            for target in targets([field], model.app_label, model.name_lower):
+                given = (field.remote_field.related_name, field.remote_field.related_query_name)
+                names += [re.sub(r"%\(\w+\)s|.*\+", "", one or "") for one in given]
+                names += [f"{model.name}_set", f"{model.name} {target.model}"]
+        if name:
+            place = place_of(model, name)
+            names += [name, place.column or place.table]
+        return self.mentions(*names)
+
+    def _use(self, module: str) -> None:
+        self._is_obscure |= not _is_harmless(module)
+
+    def _search(self, value: Any) -> None:
+        if any(value is one for one in self._seen):
+            return
+        if isinstance(value, str):
+            for statement in value.lower().split(";"):
+                if _MOVES_NO_DATA.match(statement):
+                    self._drops += statement
+                else:
+                    self._words.update(_WORD.findall(statement))
+                    self._is_obscure |= bool(_NAMELESS_SQL.search(statement))
+        elif isinstance(value, list | tuple | set | frozenset | dict):
+            for item in value.items() if isinstance(value, dict) else value:
+                self._search(item)
+        elif isinstance(value, partial):
+            self._search([value.func, value.args, value.keywords])
+        elif isinstance(value, FunctionType) and not _is_harmless(value.__module__ or ""):
+            self._seen.append(value)
+            cells = [cell.cell_contents for cell in value.__closure__ or ()]
+            self._search([cells, value.__defaults__, value.__kwdefaults__])
+            self._search_code(value.__code__, value.__globals__)
+        elif isinstance(value, ModuleType):
+            self._use(value.__name__)
+        else:
+            self._use(getattr(value, "__module__", None) or type(value).__module__)
+            if not callable(value) and not self._is_obscure:
+                self._search(repr(value))  # such as F("price")
+
+    def _search_code(self, code: CodeType, variables: dict[str, Any]) -> None:
+        self._search(code.co_names)
+        self._is_obscure |= any(map(_NAMELESS_PYTHON.fullmatch, code.co_names))
+        for constant in code.co_consts:
+            if isinstance(constant, CodeType):
+                self._search_code(constant, variables)
+            else:
+                self._search(constant)
+        for step, following in pairwise(dis.get_instructions(code)):
+            if step.opname == "IMPORT_NAME":
+                self._use(step.argval)
+            elif step.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
+                self._search(variables.get(step.argval))
+            elif step.argval in ("values", "values_list"):  # without names, they return all fields
+                is_named = following.opname == "LOAD_CONST" and isinstance(following.argval, str)
+                self._is_obscure |= not is_named
+
+
+def _is_harmless(module: str) -> bool:
+    package = module.partition(".")[0]
+    return package in sys.stdlib_module_names or bool(_HARMLESS_MODULE.match(module))
+
+
+def _has_methods(model: Any) -> bool:
+    """Return whether a model keeps code of the project even in a migration."""
+    classes = (*model.bases, *dict(model.managers).values())
+    return any(not getattr(one, "__module__", "django.").startswith("django.") for one in classes)
