@@ -97,23 +97,24 @@ def upgrade_test(  # noqa: PLR0913
     if output == "json":
         print_value(result)
     else:
-        _print_result(result)
+        _print_result(result, plan.accept)
     return _EXIT_CODES.get(result.verdict, ExitCode.FAILURE)
 
 
 @contextmanager
 def _progress() -> Iterator[Callable[[str], None]]:
     from rich.console import Console
+    from rich.text import Text
 
     console = Console(stderr=True)
     if console.is_terminal:
         with console.status("starting a store") as status:
-            yield status.update
+            yield lambda doing: status.update(Text(plain(doing)))
     else:
         yield print_message
 
 
-def _print_result(result: UpgradeTestResult) -> None:
+def _print_result(result: UpgradeTestResult, accepted: tuple[str, ...]) -> None:
     rows = (
         (
             f"{one.number} {one.name}",
@@ -126,7 +127,7 @@ def _print_result(result: UpgradeTestResult) -> None:
     print_table(("STAGE", "RESULT", "REQUESTS", "TIME"), rows)
     print()
     failure = result.failure
-    reason = [f"{failure.reason[0].upper()}{plain(failure.reason[1:])}."] if failure else []
+    reason = [plain(f"{failure.reason[0].upper()}{failure.reason[1:]}.")] if failure else []
     print_item(result.summary, reason)
     if failure is not None:
         if failure.requests:
@@ -138,8 +139,7 @@ def _print_result(result: UpgradeTestResult) -> None:
             print_table(("RELEASE", "STATUS", "REQUEST"), seen)
         for name, text in failure.output.items():
             _print_unwrapped(f"Output of {name}:\n{text}")
-    _print_findings(result)
-    _print_section("What to do", [result.remedy] if failure else [])
+    _print_advice(result, accepted)
     tested = result.tested
     paths = counted(len(tested.paths), "distinct path")
     counts = {
@@ -155,16 +155,20 @@ def _print_result(result: UpgradeTestResult) -> None:
         _print_unwrapped(f"The output of all commands is in {result.logs}")
 
 
-def _print_findings(result: UpgradeTestResult) -> None:
-    from peerupgrade.testing.upgradetest.plan import how_to_accept
+def _print_advice(result: UpgradeTestResult, accepted: tuple[str, ...]) -> None:
+    from peerupgrade.testing.upgradetest.plan import IF_HARMLESS, how_to_accept
 
     for one in result.findings:
         heading = f"{one.level.capitalize()}: {plain(one.problem)}."
         print()
-        print_item(heading, [] if one.level == "accepted" else [one.remedy])
+        print_item(heading, [] if one.level == "accepted" else [plain(one.remedy)])
     if any(one.level == "failure" for one in result.findings):
         names = [one.name for one in result.findings if one.level != "warning"]
-        _print_unwrapped(how_to_accept(*names).replace(": ", ":\n", 1))
+        _print_unwrapped(how_to_accept(*accepted, *names).replace(": ", ":\n", 1))
+    remedy, _, setting = result.remedy.partition(f" {IF_HARMLESS} ")
+    _print_section("What to do", [remedy] if result.failure else [])
+    if setting:  # a wrapped line would not be valid TOML
+        _print_unwrapped(f"{IF_HARMLESS}\n{setting}")
 
 
 def _print_section(heading: str, lines: list[str]) -> None:

@@ -17,9 +17,23 @@ from peerupgrade.testing.upgradetest.releases import files_in
 NOT_DEPLOYED = re.compile(r"(^|/)(\.\w+|docs?|examples?|tests?|__tests__|spec)/")
 _MIGRATION = re.compile(
     r"(.*/)?((\w+[_-])?migrations?|migrate|drizzle|db/changelog)/"
-    r"(.*/)?(?!__init__\.|env\.)[^/]*\.(sql|py|[cm]?[jt]s|rb|go|php|exs|java|kt|cs|rs|xml|ya?ml)",
+    r"(?P<inner>(.*/)?(?!__init__\.|env\.)[^/]*)"
+    r"\.(sql|py|[cm]?[jt]s|rb|go|php|exs|java|kt|cs|rs|xml|ya?ml)",
     re.IGNORECASE,
 )
+# Importers and the like live in folders of the same names, so a file needs a sign of its own.
+_NUMBERED = re.compile(r"(^|/)(\d+([_./-]|$)|V\d[\d._]*__|[a-z_]*\d{3})", re.IGNORECASE)
+_USES_DATABASE = re.compile(
+    r"sql|exec|query|table|column|schema|model|database|migrat|\b(db|tx|conn|session|up)",
+    re.IGNORECASE,
+)
+_DEFINES_MIGRATION = re.compile(
+    r"\b(down_revision|MigrationInterface|databaseChangeLog|yoyo)\b|\bclass Migration\(.*Migration"
+    r"|\b(def|function|func|fn|async|void|const|exports)[ .](?i:up|upgrade)\b|\bup *[:(]"
+    r"|(?i:\b(create|alter|drop|add|remove|rename)[ _]?(table|column)\b|\bcreate (unique )?index)"
+)
+_WRITES = re.compile(r"\b(create|alter|drop|rename|insert|update|delete|truncate)\b", re.IGNORECASE)
+_CODE_BYTES_MAX = 1_000_000
 _FOR_DEVELOPERS = re.compile(r"(?<![a-z])(dev|development|docs?|lint|local|tests?)(?![a-z])")
 OF_PYTHON = re.compile(
     r"(.*/)?((requirements|constraints).*\.txt|pyproject\.toml|setup\.(py|cfg)"
@@ -50,7 +64,20 @@ def changed_migrations(old: Path, new: Path) -> tuple[list[str], list[str]]:
 def is_migration(name: str, file: Path) -> bool:
     """Return True if a file, which has the path `name` in its release, is a migration."""
     is_of_alembic = file.match("versions/[!_]*.py") and (file.parents[1] / "env.py").exists()
-    return is_of_alembic or bool(_MIGRATION.fullmatch(name))
+    if is_of_alembic or not (found := _MIGRATION.fullmatch(name)):
+        return is_of_alembic
+    is_numbered, text = _NUMBERED.search(found["inner"]), code_in(file)
+    if file.suffix.lower() == ".sql":
+        return bool(is_numbered or _WRITES.search(text))
+    return bool(_DEFINES_MIGRATION.search(text) or (is_numbered and _USES_DATABASE.search(text)))
+
+
+def code_in(file: Path) -> str:
+    """Return the first megabyte of a file in any encoding, or "" if there is no such file."""
+    if not file.is_file():
+        return ""
+    with file.open("rb") as opened:
+        return opened.read(_CODE_BYTES_MAX).decode(errors="replace")
 
 
 def changes_dependencies(old: Path, new: Path) -> bool:

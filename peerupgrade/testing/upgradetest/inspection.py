@@ -16,6 +16,7 @@ from peerupgrade.testing.upgradetest.database.changes import (
     lost_rows,
     missed_changes,
 )
+from peerupgrade.testing.upgradetest.database.keys import changed_keys
 from peerupgrade.testing.upgradetest.database.locations import (
     NAME_A_DATABASE,
     named_in,
@@ -24,6 +25,7 @@ from peerupgrade.testing.upgradetest.database.locations import (
 )
 from peerupgrade.testing.upgradetest.database.schema import Schema, UnreadableError, is_history
 from peerupgrade.testing.upgradetest.differences import changed_migrations
+from peerupgrade.testing.upgradetest.forgotten import ForgottenMigrations
 from peerupgrade.testing.upgradetest.plan import how_to_accept
 from peerupgrade.testing.upgradetest.result import (
     Finding,
@@ -47,6 +49,7 @@ class Inspection:
     def __init__(self, site: Site, result: UpgradeTestResult) -> None:
         self._site, self._plan, self._result = site, site.plan, result
         self._added, self._edited = changed_migrations(site.directories[OLD], site.directories[NEW])
+        self._forgotten = ForgottenMigrations(site)
         self._first: dict[str | Path, Schema] = {}
         self._upgraded: dict[str | Path, Schema] = {}
         self._linked: dict[str | Path, str] = {}
@@ -94,6 +97,7 @@ class Inspection:
             problem = next(iter(self._unreadable.values()), "no database with a table was found")
             remedy = "Correct that, or give --check." if self._unreadable else NAME_A_DATABASE
             raise NotTestedError(f"there is no check, and {problem}", remedy)
+        await self._forgotten.begin()
 
     def _rows(self) -> list[tuple[str, int | None]]:
         tables = (pair for schema in self._first.values() for pair in schema.tables.items())
@@ -140,7 +144,7 @@ class Inspection:
 
     def _refuse(self, name: str, problem: str, remedy: str) -> None:
         if name not in self._plan.accept:
-            raise NotTestedError(problem, f"{remedy} {how_to_accept(name)}")
+            raise NotTestedError(problem, f"{remedy} {how_to_accept(*self._plan.accept, name)}")
         self._add([Finding(name, problem, remedy)])
 
     def _add(self, findings: Iterable[Finding]) -> bool:
@@ -182,8 +186,9 @@ class Inspection:
         # Only a check can show that the old release does not use what it does not name.
         code = self._site.sources[OLD] if self._plan.check else None
         for location, first in self._first.items():
-            changes = changed_definitions(first, now.get(location, Schema()), code)
-            self.breaks_schema |= self._add(changes)
+            schema = now.get(location, Schema())
+            self.breaks_schema |= self._add(changed_definitions(first, schema, code))
+            self.breaks_schema |= self._add(changed_keys(first, schema, self._site.sources[OLD]))
             for other in now.keys() - self._first.keys():
                 is_twin = first.tables and first.tables.keys() <= now[other].tables.keys()
                 if is_twin and now.get(location) == first:
@@ -219,10 +224,22 @@ class Inspection:
         for file in self._added if is_ordered else self._added + self._edited:
             self._refuse(f"not-run {file}", f"nothing has run the migration {file}", remedy)
 
+    async def require_none_forgotten(self) -> None:
+        """Raise `NotTestedError` if the new release needs a migration that it does not have."""
+        schemas = (await self._read()).values()
+        tables = {name: table for schema in schemas for name, table in schema.tables.items()}
+        if self._add(await self._forgotten.find(tables)):
+            raise NotTestedError("the new release lacks a migration", "Add it, and test again.")
+        if not self._forgotten.is_certain and not self._plan.check:
+            self._result.not_tested.append(
+                "Whether the new release lacks a migration. To find out, add `alembic check`,"
+                " `manage.py makemigrations --check` or the like to --prepare."
+            )
+
     async def require_edits_applied(self) -> None:
         """Raise `StageError` if an edited migration changes only the schema of a new database.
 
-        This empties the databases, so it must be the last step of a test.
+        This empties the databases, so no later step can see the upgraded ones.
         """
         if not self._edited:
             return
@@ -258,11 +275,6 @@ class Inspection:
             )
         if empty := [name for name, rows in self._rows() if rows == 0]:
             yield f"What happens to rows in {counted(len(empty), 'empty table')}: {_some(empty)}."
-        if self.is_unchanged and not self._plan.check:
-            yield (
-                "Whether the new release lacks a migration. To find out, add `alembic check`,"
-                " `manage.py makemigrations --check` or the like to --prepare."
-            )
 
 
 def _some(names: Sequence[str]) -> str:

@@ -15,6 +15,7 @@ from peerupgrade.base.reading.toml_file import parse_toml
 from peerupgrade.errors import ConfigError
 
 _TABLE = "tool.peerupgrade.test-upgrade"
+IF_HARMLESS = f"If this is harmless, write under [{_TABLE}] in pyproject.toml:"
 _EXAMPLES = {
     "from": "main",
     "run": "'uvicorn app:app --port {port}'",
@@ -87,5 +88,7 @@ def _refuse_misspelt(file: Path, tables: Mapping[str, Any]) -> None:
 
 def how_to_accept(*names: str) -> str:
     """Return the sentence that says how to accept findings."""
-    line = f"accept = {json.dumps(names, ensure_ascii=False)}"
-    return f"If this is harmless, write under [{_TABLE}] in pyproject.toml: {line}"
+    listed = json.dumps(list(dict.fromkeys(names)), ensure_ascii=False)
+    # JSON leaves some control characters as they are, which TOML and terminals do not take.
+    escaped = "".join(char if char.isprintable() else f"\\U{ord(char):08x}" for char in listed)
+    return f"{IF_HARMLESS} accept = {escaped}"

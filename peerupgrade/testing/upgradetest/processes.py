@@ -97,21 +97,22 @@ class Process:
         """The number of bytes that it has printed."""
         return self._log.stat().st_size
 
-    def _text(self, start: int) -> str:
+    def text(self, start: int) -> str:
+        """Return the output after the first `start` bytes, with any secrets that it has."""
         with self._log.open("rb") as log:
             log.seek(max(start, self.printed - _BYTES_MAX))
             return _COLOUR.sub("", log.read().decode(errors="replace"))
 
     def tracebacks(self, start: int = 0) -> set[str]:
         """Return the types of the errors whose tracebacks follow the first `start` bytes."""
-        text = self._text(start)
+        text = self.text(start)
         types = {"".join(groups).rpartition(".")[2] for groups in _TRACEBACK.findall(text)}
         # A logger may put the traceback into JSON, or a prefix before each of its lines.
         return types or ({"Exception"} if _PYTHON_TRACEBACK in text else set())
 
     def output(self, start: int = 0) -> str:
         """Return the first traceback after `start`, without the frames of libraries; or the end."""
-        text = self._text(start).replace(f"{self._log.parent}/", "")
+        text = self.text(start).replace(f"{self._log.parent}/", "")
         lines = _LIBRARY_FRAME.sub("", text).strip("\n").splitlines()
         first = next(
             (at for at, line in enumerate(lines) if _PYTHON_TRACEBACK in line), -_LINES_MAX
@@ -121,7 +122,7 @@ class Process:
     def copy_log(self, directory: Path, prefix: str) -> None:
         """Write the end of its output to a file that is named after it, without known secrets."""
         name = re.sub(r"\W+", "-", f"{prefix}{self.name.removeprefix('the ')}")
-        (directory / f"{name}.log").write_text(masked(self._text(0)), encoding="utf-8")
+        (directory / f"{name}.log").write_text(masked(self.text(0)), encoding="utf-8")
 
     async def rest(self) -> None:
         """Wait until it hardly uses the processor, the only sign that any worker is done."""

@@ -31,6 +31,7 @@ from peerupgrade.testing.upgradetest.source import Source
 
 OLD, NEW = "old", "new"
 CHECK = "the check"
+COMPARISON = "the comparison of models and migrations"
 POLL_S = 0.03
 _START_SHARE = 0.1  # of the time limit, so that a server on the wrong port is soon noticed
 
@@ -216,7 +217,7 @@ class Site:
                 raise NotTestedError(
                     f"the releases differ in {file}, but would run with the same packages",
                     "Give each its own, as in --install 'pip install -r requirements.txt' or"
-                    f" --install 'npm ci'. {how_to_accept(name)}",
+                    f" --install 'npm ci'. {how_to_accept(*plan.accept, name)}",
                 )
 
     async def prepare(self, release: str) -> None:
@@ -295,7 +296,9 @@ class Site:
 
     def copy_logs(self, target: Path, prefix: str = "") -> None:
         """Write the output of each command to a directory."""
-        for number, process in enumerate(self._started, 1):
+        # The numbers of the plan's own commands do not depend on whether models were compared.
+        ordered = sorted(self._started, key=lambda process: process.name == COMPARISON)
+        for number, process in enumerate(ordered, 1):
             process.copy_log(target, f"{prefix}{number:02}-")
 
     def keep_logs(self) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import mmap
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -43,13 +43,30 @@ class Source:
 
     def names_table(self, table: str) -> bool:
         """Return True if a table may be named. An ORM adds prefixes, and forms plurals."""
-        last_word = re.split(r"[._]", table.rstrip("_"))[-1]
-        return self.has(re.escape(re.sub(r"(ies|es|s|y)$", "", last_word)))
+        return self.has(_stem(table))
+
+    def upserts_on(self, table: str, columns: Sequence[str]) -> bool:
+        """Return True if an upsert into a table has exactly these columns as its target."""
+        names = "|".join(re.escape(column.removesuffix("_id")) for column in columns)
+        column = rf"""[\s\\"'`]*(\w+\.)*({names})(_id)?\b[\s\\"'`]*,?"""
+        target = r"(on\s*conflict|index_elements|unique_fields|conflict_target)[\s=:]*[(\[]+"
+        nearby = r"(?s:(?!insert\s+into).){0,600}?"
+        return self.has(rf"{_stem(table)}{nearby}{target}({column}){{{len(columns)}}}\s*[)\]]")
+
+    def deletes_only(self, parent: str, child: str) -> bool:
+        """Return True if a statement deletes from `parent`, and none clears `child` for it."""
+        deletes = self.has(rf"\bdelete\s+from\W+(\w+\.)?{re.escape(parent)}\b")
+        return deletes and not self.has(rf"\b(delete(\s+from)?|update)\W+[\w.]*{_stem(child)}")
 
     def may_migrate(self) -> bool:
         """Return True if the application itself, and not only a script, speaks of migrating."""
-        others = (file for file in self._files if "migrat" not in file.name.lower())
+        others = (file for file in self._files if "migrat" not in "/".join(file.parts[-2:]).lower())
         return _any_matches(others, r"migrat|\bupgrade\(")
+
+
+def _stem(table: str) -> str:
+    last_word = re.split(r"[._]", table.rstrip("_"))[-1]
+    return re.escape(re.sub(r"(ies|es|s|y)$", "", last_word))
 
 
 def _any_matches(files: Iterable[Path], pattern: str) -> bool:

@@ -91,6 +91,9 @@ class Stages:
                 return error
         if not plan.check:
             result.not_tested.append("Requests, jobs and a rollback. They need --run and --check.")
+            result.not_tested.append(
+                "Whether each release can use the values that the other stores."
+            )
         result.not_tested += self.inspection.gaps()
         if rest := sorted({*plan.accept} - {finding.name for finding in result.findings}):
             result.not_tested.append(f"Whatever else the settings accept: {', '.join(rest)}.")
@@ -99,7 +102,7 @@ class Stages:
         elif error := await failure_of(self.inspection.require_edits_applied):
             self._site.stage = 2 if plan.prepare else 3  # where the migrations have run
             result.stages[self._site.stage - 1].result = "failed"
-        return error
+        return error or await failure_of(self.inspection.require_none_forgotten)
 
     async def _run_stage(
         self, stage: StageResult, step: Callable[[], Awaitable[None]]

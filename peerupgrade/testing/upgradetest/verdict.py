@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from peerupgrade.base.wording.sentences import counted
 from peerupgrade.testing.upgradetest.database.locations import refuse_inherited_data
 from peerupgrade.testing.upgradetest.plan import Plan
 from peerupgrade.testing.upgradetest.result import (
@@ -64,10 +65,15 @@ async def _judged(site: Site, stages: Stages) -> UpgradeTestResult | None:
                 f" variables that the application needs with --env. {result.remedy}"
             )
         result.logs = site.keep_logs()
-    elif not plan.check and stages.inspection.is_unchanged:
-        result.summary = "The new release has not changed the schema."
     elif not plan.check:
-        result.summary = "The old release can keep using the new schema."
+        outcome = "No incompatible change was found in it."
+        if warnings := sum(one.level == "warning" for one in result.findings):
+            outcome = f"The comparison gave {counted(warnings, 'warning')}."
+        elif result.findings:
+            outcome = "Your settings accept all findings."
+        elif stages.inspection.is_unchanged:
+            outcome = "The new release has not changed the schema."
+        result.summary = f"Only the schema was compared. {outcome}"
     return result
 
 

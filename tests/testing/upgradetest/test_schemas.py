@@ -3,6 +3,7 @@
 import getpass
 import subprocess
 from contextlib import suppress
+from itertools import product
 from uuid import uuid4
 
 import pytest
@@ -10,6 +11,7 @@ import sqlalchemy as sa
 
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.testing.upgradetest.database.changes import changed_definitions, lost_rows
+from peerupgrade.testing.upgradetest.database.keys import changed_keys
 from peerupgrade.testing.upgradetest.database.locations import (
     named_in,
     read_database,
@@ -124,7 +126,11 @@ def read(url):
 
 
 def found(before, after):
-    findings = (*changed_definitions(before, after), *lost_rows(before, after))
+    findings = (
+        *changed_definitions(before, after),
+        *changed_keys(before, after),
+        *lost_rows(before, after),
+    )
     return {one.name: one.level for one in findings}
 
 
@@ -149,6 +155,57 @@ def test_a_change_fails_exactly_if_it_breaks_the_old_release(url):
             if ", ".join(failures) != finding:
                 wrong.append((old, new, failures))
     assert wrong == []
+
+
+UNIQUE_KEYS = {  # each with the target of an upsert that needs it
+    ")": None,
+    ", PRIMARY KEY (a))": "(a)",
+    ", UNIQUE (a, b))": "(a, b)",
+    "); CREATE UNIQUE INDEX one ON t (a)": "(a)",
+    "); CREATE UNIQUE INDEX one ON t (b, a)": "(a, b)",
+    "); CREATE UNIQUE INDEX one ON t (a) WHERE b IS NULL": "(a) WHERE b IS NULL",
+    '); CREATE UNIQUE INDEX "(two)" ON t ("a") where ("b" is  null)': "(a) WHERE b IS NULL",
+    "); CREATE UNIQUE INDEX one ON t (a) WHERE b > 0": "(a) WHERE b > 0",
+    "); CREATE UNIQUE INDEX one ON t (abs(a))": "(abs(a))",
+    "); CREATE UNIQUE INDEX two ON t (ABS(a) DESC)": "(abs(a))",
+    "); CREATE UNIQUE INDEX one ON t (coalesce(a, b))": "(coalesce(a, b))",
+}
+
+
+def outcome(url, statements):
+    with suppress(sa.exc.DBAPIError):
+        return sql(url, statements)
+
+
+@pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
+def test_a_unique_key_is_missed_exactly_if_an_upsert_fails(url):
+    keys = UNIQUE_KEYS | ({} if "sqlite" in url else {", UNIQUE (a) DEFERRABLE)": None})
+    upsert = "INSERT INTO t VALUES (1, 1) ON CONFLICT {} DO NOTHING; SELECT 1".format
+    schemas, working = {}, {}
+    for key in keys:
+        sql(url, f"DROP TABLE IF EXISTS t; CREATE TABLE t (a integer, b integer{key}")
+        schemas[key] = read(url)
+        working[key] = {one for one in set(keys.values()) if one and outcome(url, upsert(one))}
+    for old, new in product(filter(keys.get, keys), keys):
+        is_named = any(name.startswith("not-unique") for name in found(schemas[old], schemas[new]))
+        assert is_named == (keys[old] not in working[new]), (old, new)
+
+
+def test_a_delete_rule_is_named_exactly_if_a_delete_ends_differently(url):
+    key = ", FOREIGN KEY (a) REFERENCES p (a)"
+    keys = [key, *(f"{key} ON DELETE {rule}" for rule in ("RESTRICT", "CASCADE", "SET NULL"))]
+    enforce = "PRAGMA foreign_keys = on;" if "sqlite" in url else ""
+    schemas, left = {}, {}
+    for one in [*keys, ""]:
+        sql(url, f"CREATE TABLE p (a int PRIMARY KEY); CREATE TABLE c (a int{one})")
+        sql(url, "INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)")
+        schemas[one] = read(url)
+        left[one] = outcome(url, f"{enforce} DELETE FROM p; SELECT a FROM c")
+        sql(url, "DROP TABLE c; DROP TABLE p")
+    for old, new in product(keys, schemas):
+        is_only_loosened = left[old] is None and not new
+        differs = left[old] != left[new] and not is_only_loosened
+        assert list(found(schemas[old], schemas[new])) == ["on-delete c.a"] * differs, (old, new)
 
 
 def test_tables_rows_and_constraints(url):

@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -80,6 +81,10 @@ def app(code):
 
 
 NAMES_FAX = app('path == "/fax" and db.execute("SELECT fax FROM item")')
+NAMES_NOTE = app('path == "/note" and db.execute("SELECT note FROM item")')
+KEY = {"migrations/2.sql": "CREATE UNIQUE INDEX one ON item (name)"}
+NO_KEY = {"migrations/3.sql": "DROP INDEX one"}
+UPSERT = {"job.py": '"INSERT INTO item (name) VALUES (?) ON CONFLICT (name) DO NOTHING"'}
 CACHE = app('sqlite3.connect("cache").execute("CREATE TABLE IF NOT EXISTS page (url)")')
 MIGRATES = {"app.py": "import migrate; migrate.db.close()" + APP}
 UNSEEN = {
@@ -111,7 +116,12 @@ CASES = [
         settings=OWN_FILE,
     ),
     case("edit that cannot run", "passed", "On empty data", {"migrations/1.sql": "?"}),
-    case("forgotten migration", "passed", "lacks a migration", settings=SCHEMA_ONLY),
+    case("no change", "passed", "lacks a migration", settings=SCHEMA_ONLY),
+    case("forgotten migration", "not_tested", "unmigrated item.note", NAMES_NOTE, (), SCHEMA_ONLY),
+    case("forgotten, and the check misses it", "not_tested", "unmigrated item.note", NAMES_NOTE),
+    case("not forgotten", "passed", "Only the schema was", NAMES_NOTE | ADD, (), SCHEMA_ONLY),
+    case("unused key", "passed", "gave 1 warning", NO_KEY, KEY, SCHEMA_ONLY),
+    case("key of an upsert", "upgrade_fails", "not-unique item.name", NO_KEY, KEY | UPSERT),
     case("branch is behind", "passed", "merge or rebase", dict.fromkeys(ADD), ADD, SCHEMA_ONLY),
     case("advice on a crash", "upgrade_fails", "works on an empty", UNIQUE, TWINS, OWN_FILE),
     case("advice on a drop", "upgrade_fails", "Only add in this", DROP, NAMES_FAX, AT_START),
@@ -123,7 +133,7 @@ CASES = [
         {"migrations/2.sql": "?"},
         settings=SCHEMA_ONLY,
     ),
-    case("added column", "passed", '"answers": 1', ADD),
+    case("added column", "passed", '"answers": 1', ADD, ci=True),
     case("column that the check ignores", "upgrade_fails", "dropped item.fax", DROP, NAMES_FAX),
     case("column that nothing names", "passed", "old release does not name", DROP),
     case("unnamed, without a check", "upgrade_fails", "item.fax", DROP, settings=SCHEMA_ONLY),
@@ -207,7 +217,7 @@ CASES = [
         {"requirements.txt": "a==2"},
         {"requirements.txt": "a==1"},
     ),
-    case("private uploads", "not_tested", "is the old one", old=app(UPLOADS)),
+    case("private uploads", "not_tested", "is the old one", old=app(UPLOADS), ci=True),
     case("failed job", "upgrade_fails", "traceback of KeyError", app(NEW_JOB), app(FAILING_JOB)),
     case("usual traceback", "passed", "", old=app(f"{NEW_JOB}\n    {FAILING_JOB}")),
     case(
@@ -278,6 +288,20 @@ def test_the_verdict_is_true(tmp_path, verdict, evidence, old, new, settings):
     _, result = result_of(tmp_path)
     assert result["verdict"] == verdict, result
     assert evidence in json.dumps(result)
+
+
+@pytest.mark.parametrize("is_run", [pytest.param(True, marks=pytest.mark.trial), False])
+def test_the_line_that_accepts_can_be_pasted_for_any_name(tmp_path, is_run):
+    name = "a: 'b' \\ \x1b(0\x7f\x9b\u2028\t\n🙂" + " long" * 20
+    file = f"migrations/3 {name}.sql"
+    commit(tmp_path, SHOP | {"migrations/2.sql": f'ALTER TABLE item ADD "{name}"'})
+    settings = '[tool.peerupgrade.test-upgrade]\naccept = ["earlier"]'
+    write(tmp_path, {file: f'ALTER TABLE item DROP "{name}"', "pyproject.toml": settings})
+    prepare = SETTINGS["prepare"] if is_run else f"cd {{old}} && {SETTINGS['prepare']}"
+    done = run(tmp_path, "--from", "main", "--env", "DB={data}/db", "--prepare", prepare)
+    assert not re.search(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]", done.stdout + done.stderr)
+    pasted = tomllib.loads(re.search(r"accept = .*", done.stdout)[0])
+    assert pasted["accept"] == ["earlier", f"dropped item.{name}" if is_run else f"not-run {file}"]
 
 
 def test_the_first_command_of_the_guide_finds_a_dropped_column(tmp_path):

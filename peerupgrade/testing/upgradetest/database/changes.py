@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.testing.upgradetest.database.column_types import holds
+from peerupgrade.testing.upgradetest.database.keys import changed_keys
 from peerupgrade.testing.upgradetest.database.schema import (
     Column,
     Schema,
@@ -122,6 +123,9 @@ def missed_changes(fresh: Schema, upgraded: Schema) -> Iterator[Finding]:
             state = "is missing" if kind == "dropped" else "accepts fewer values"
             problem = f"{state} after the upgrade, compared with a fresh installation"
             yield _finding("differs", subject, problem)
+    for change in changed_keys(fresh, upgraded):
+        problem = "lacks a key or a delete rule that it has in a fresh installation"
+        yield _finding("differs", change.name.partition(" ")[2], problem, is_warning=True)
 
 
 def lost_rows(before: Schema, after: Schema) -> Iterator[Finding]:

@@ -39,6 +39,28 @@ class Column:
     values: frozenset[str] = frozenset()
 
 
+@dataclass(frozen=True, order=True)
+class UniqueKey:
+    """A primary key, unique constraint or unique index.
+
+    Attributes:
+        parts: Its columns or expressions. They are sorted, since an upsert may use any order.
+        condition: The WHERE clause of a partial index.
+    """
+
+    parts: tuple[str, ...]
+    condition: str = ""
+    is_deferrable: bool = False
+
+
+@dataclass(frozen=True, order=True)
+class ForeignKey:
+    """Columns that refer to the table `parent`."""
+
+    columns: tuple[str, ...]
+    parent: str
+
+
 @dataclass
 class Table:
     """A table or a view. Two are equal if they have the same definition.
@@ -46,11 +68,14 @@ class Table:
     Attributes:
         constraints: Each as SQL without its name, which may change when a table is rebuilt.
         rows: None for a view.
+        delete_rules: The ON DELETE action of each foreign key, such as "NO ACTION".
     """
 
     columns: dict[str, Column]
     constraints: set[str]
     rows: int | None = field(compare=False)
+    unique_keys: set[UniqueKey] = field(default_factory=set)
+    delete_rules: dict[ForeignKey, str] = field(default_factory=dict)
 
 
 @dataclass

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import warnings
-from collections.abc import Iterator
+from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Any
 
@@ -15,8 +15,10 @@ from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.testing.upgradetest.database.schema import (
     HISTORY_ROWS_MAX,
     Column,
+    ForeignKey,
     Schema,
     Table,
+    UniqueKey,
     UnreadableError,
     listed_values,
     mentions,
@@ -41,6 +43,9 @@ _BEFORE_INSERT = {
         WHERE action_timing = 'BEFORE' AND event_manipulation = 'INSERT'
         AND trigger_schema = :space""",
 }
+_DEFERRABLE = """
+    SELECT conname FROM pg_constraint JOIN pg_namespace ON pg_namespace.oid = connamespace
+    WHERE condeferrable AND contype IN ('p', 'u') AND nspname = :space"""
 _NOT_CREATED = re.compile(r'database ".*" does not exist|Unknown database')
 
 
@@ -82,15 +87,15 @@ def _schema(connection: sa.Connection) -> Schema:
     spaces = [usual or ""] if dialect.name == "mysql" else inspector.get_schema_names()
     for space in sorted(set(spaces) - {"information_schema"}):
         triggers = connection.execute(sa.text(_BEFORE_INSERT[dialect.name]), {"space": space}).all()
-        tables, keys = inspector.get_table_names(space), list(_keys(inspector, space))
+        tables, by_name = inspector.get_table_names(space), dict[str, Table]()
         all_checks = inspector.get_multi_check_constraints(space)
         for (_, name), columns in inspector.get_multi_columns(space, kind=ObjectKind.ANY).items():
             checks = [check["sqltext"] for check in all_checks.get((space, name), ())]
             code = " ".join(text for owner, text in triggers if owner == name)
             full_name = name if space == usual else f"{space}.{name}"
-            table = schema.tables[full_name] = Table(
+            table = schema.tables[full_name] = by_name[name] = Table(
                 {one["name"]: _column(one, dialect, checks, code) for one in columns},
-                {key for owner, key in keys if owner == name} | {f"CHECK ({c})" for c in checks},
+                {f"CHECK ({check})" for check in checks},
                 None,
             )
             if name in tables:
@@ -99,6 +104,7 @@ def _schema(connection: sa.Connection) -> Schema:
                 if shows_migrations(name):
                     query = sa.select(sa.text("*")).select_from(source).limit(HISTORY_ROWS_MAX)
                     schema.history[full_name] = set(map(str, connection.execute(query)))
+        _add_keys(connection, inspector, space, by_name)
     return schema
 
 
@@ -119,17 +125,34 @@ def _column(found: Any, dialect: sa.Dialect, checks: list[str], triggers: str) -
     )
 
 
-def _keys(inspector: sa.Inspector, space: str) -> Iterator[tuple[str, str]]:
-    """Yield the unique and the foreign keys, each after the name of its table."""
-    for (_, table), primary in inspector.get_multi_pk_constraint(space).items():
+def _add_keys(
+    connection: sa.Connection, inspector: sa.Inspector, space: str, tables: Mapping[str, Table]
+) -> None:
+    """Add the unique and the foreign keys to the tables of one namespace."""
+
+    def add_unique(table: str, name: str | None, parts: list[str], condition: str = "") -> None:
+        tables[table].constraints.add(f"UNIQUE ({', '.join(parts)})")
+        key = UniqueKey(tuple(sorted(parts)), condition, name in deferrable)
+        tables[table].unique_keys.add(key)
+
+    deferrable = set[str]()
+    if connection.dialect.name == "postgresql":
+        deferrable.update(connection.scalars(sa.text(_DEFERRABLE), {"space": space}))
+    names = list(tables)  # a running server may have created another table since
+    if not names:
+        return
+    for (_, table), primary in inspector.get_multi_pk_constraint(space, names).items():
         if primary["constrained_columns"]:
-            yield table, f"UNIQUE ({', '.join(primary['constrained_columns'])})"
-    for (_, table), indexes in inspector.get_multi_indexes(space).items():
+            add_unique(table, primary["name"], primary["constrained_columns"])
+    for (_, table), indexes in inspector.get_multi_indexes(space, names).items():
         for index in indexes:
             if index["unique"]:
                 parts = index.get("expressions") or index["column_names"]
-                yield table, f"UNIQUE ({', '.join(map(str, parts))})"
-    for (_, table), keys in inspector.get_multi_foreign_keys(space).items():
+                condition = index.get("dialect_options", {}).get("postgresql_where", "")
+                add_unique(table, index["name"], list(map(str, parts)), condition)
+    for (_, table), keys in inspector.get_multi_foreign_keys(space, names).items():
         for key in keys:
-            columns = ", ".join(key["constrained_columns"])
-            yield table, f"FOREIGN KEY ({columns}) REFERENCES {key['referred_table']}"
+            columns, parent = tuple(key["constrained_columns"]), key["referred_table"]
+            tables[table].constraints.add(f"FOREIGN KEY ({', '.join(columns)}) REFERENCES {parent}")
+            rule = key.get("options", {}).get("ondelete") or "NO ACTION"
+            tables[table].delete_rules[ForeignKey(columns, parent)] = rule.upper()

@@ -11,8 +11,10 @@ from pathlib import Path
 from peerupgrade.testing.upgradetest.database.schema import (
     HISTORY_ROWS_MAX,
     Column,
+    ForeignKey,
     Schema,
     Table,
+    UniqueKey,
     UnreadableError,
     listed_values,
     mentions,
@@ -31,6 +33,14 @@ _KEYS = """
     UNION SELECT 'FOREIGN KEY (' || group_concat("from", ', ') || ') REFERENCES ' || "table"
     FROM pragma_foreign_key_list(:table) GROUP BY id
 """
+_UNIQUE_INDEXES = """
+    SELECT name, sql FROM pragma_index_list(?) LEFT JOIN sqlite_master USING (name) WHERE "unique"
+"""
+_DELETE_RULES = """
+    SELECT group_concat("from", char(31)), "table", on_delete
+    FROM pragma_foreign_key_list(?) GROUP BY id
+"""
+_TOKEN = re.compile(r"""--.*|/\*(?s:.*?)\*/|('[^']*'|"[^"]*"|`[^`]*`|\[[^]]*]|\w+|[<>=!|]+|\S)""")
 _COLUMNS = 'SELECT name, type, "notnull", dflt_value, pk, hidden FROM pragma_table_xinfo(?)'
 _TRIGGERS = "SELECT sql FROM sqlite_master WHERE type = 'trigger' AND tbl_name = ?"
 
@@ -78,7 +88,43 @@ def _table(database: sqlite3.Connection, table: str, sql: str) -> Table:
             values=listed_values(name, checks),
         )
     keys = {text for (text,) in database.execute(_KEYS, {"table": table})}
-    return Table(columns, keys | {f"CHECK ({check})" for check in checks}, None)
+    unique = set(_unique_indexes(database, table))
+    if primary := sorted(name.lower() for name, *_, place_in_key, _ in rows if place_in_key):
+        unique.add(UniqueKey(tuple(primary)))  # an integer key has no index
+    rules = {
+        ForeignKey(tuple(names.lower().split("\x1f")), parent.lower()): rule
+        for names, parent, rule in database.execute(_DELETE_RULES, [table])
+    }
+    return Table(columns, keys | {f"CHECK ({check})" for check in checks}, None, unique, rules)
+
+
+def _unique_indexes(database: sqlite3.Connection, table: str) -> Iterator[UniqueKey]:
+    for index, sql in database.execute(_UNIQUE_INDEXES, [table]).fetchall():
+        expressions, condition = _parse_index(sql) if sql else ([], "")
+        columns = database.execute("SELECT seqno, name FROM pragma_index_info(?)", [index])
+        parts = (expressions[place] if name is None else name.lower() for place, name in columns)
+        yield UniqueKey(tuple(sorted(parts)), condition)
+
+
+def _parse_index(sql: str) -> tuple[list[str], str]:
+    """Return the parts and the condition of an index, in a spelling that survives a rebuild."""
+
+    def spelled(words: list[str]) -> str:
+        text = " ".join(one if one[0] == "'" else one.strip('"`[]').lower() for one in words)
+        return re.sub(r" (?=[(),])|(?<=\() | (asc|desc)$", "", text)
+
+    tokens = list(filter(None, _TOKEN.findall(sql)))
+    rest, depth, parts = iter(tokens[tokens.index("(") + 1 :]), 1, [list[str]()]
+    for word in rest:
+        depth += {"(": 1, ")": -1}.get(word, 0)
+        if not depth:
+            break
+        if word == "," and depth == 1:
+            parts.append([])
+        else:
+            parts[-1].append(word)
+    condition = [word for word in rest if word not in "();"][1:]
+    return list(map(spelled, parts)), spelled(condition)
 
 
 def _checks(sql: str) -> Iterator[str]:
