@@ -179,7 +179,7 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> _Command:
             from peerupgrade.integrations.sql.table_locks import repeating
 
             stack.enter_context(explaining_denials(connection.engine.url))
-            stack.enter_context(unprepared(connection))
+            stack.enter_context(unprepared(connection.connection))
             stack.enter_context(exclusive(connection))
             if _repeats_as_a_whole(context, scripts, connection):
                 command.run = partial(repeating, connection, enter=command.afterwards.clear)

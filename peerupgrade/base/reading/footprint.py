@@ -12,6 +12,7 @@ import ast
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any, NamedTuple
 
 _UNKNOWN = "_unknown_"  # stands for a value that only running the revision would tell
@@ -63,8 +64,13 @@ class Footprint:
     """What a revision does to a schema.
 
     Attributes:
+        renamed: What is removed only in that it gets another name.
+        released: The columns that it passes to `remove_column`.
         words: The words in the strings of the revision, in lower case.
         sql_words: Those in the statements that it executes itself.
+        statements: Its SQL, in lower case and without texts, quotes and comments.
+        calls: The names of the functions and methods that it calls.
+        attributes: The attributes and keys that it reads, in lower case, as in `row.euros`.
         variables: The names of the variables that it reads.
         breaking: The line and the name of each call after which the previous release would fail.
         is_complete: False if it changes something whose name is not known.
@@ -73,8 +79,13 @@ class Footprint:
     removed: set[Name] = field(default_factory=set)
     added: set[Name] = field(default_factory=set)
     altered: set[Name] = field(default_factory=set)
+    renamed: set[Name] = field(default_factory=set)
+    released: set[Name] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
     sql_words: set[str] = field(default_factory=set)
+    statements: set[str] = field(default_factory=set)
+    calls: set[str] = field(default_factory=set)
+    attributes: set[str] = field(default_factory=set)
     variables: set[str] = field(default_factory=set)
     breaking: set[tuple[int, str]] = field(default_factory=set)
     has_trigger: bool = False
@@ -132,6 +143,7 @@ class _Reader:
             self._visit(upgrade)
         if "globals" in found.variables:  # Alembic's template `multidb` calls its functions so
             self._read_breaking(name for name in self._functions if name.startswith("upgrade_"))
+        found.released = {name for name in found.released if _UNKNOWN not in str(name)}
         for names in (found.removed, found.added, found.altered):
             unknown = {name for name in names if _UNKNOWN in str(name)}
             found.is_complete &= not unknown
@@ -199,6 +211,8 @@ class _Reader:
             is_passed_on = child is not getattr(node, "func", None)
             if isinstance(child, ast.Name) and child.id in self._functions and is_passed_on:
                 self._enter(child.id)
+            if is_passed_on and (attribute := _read_attribute(child)):
+                self.footprint.attributes.add(attribute.lower())
             self._visit(child)
 
     def _loop(self, target: ast.AST, values: object, body: list[ast.stmt]) -> None:
@@ -246,6 +260,7 @@ class _Reader:
     def _call(self, call: ast.Call) -> None:
         found, called = self.footprint, _called(call)
         is_own = isinstance(call.func, ast.Name) and called in self._functions
+        self._note_data(call)
         if not is_own and self._breaks(call):
             found.breaking.add((call.lineno, called))
         if is_own:
@@ -260,6 +275,31 @@ class _Reader:
             found.commits |= called == "autocommit_block"
             found.uses_helpers |= self._is_ours and called in ("replace_column", "remove_column")
             self._operation(called, self._arguments(call, "table_name", "column_name"))
+
+    def _note_data(self, call: ast.Call) -> None:
+        """Note what shows whether the revision copies values, and which columns it gives up."""
+        found, called = self.footprint, _called(call)
+        found.calls.add(called)
+        if called in ("execute", "exec_driver_sql", "text"):
+            found.statements |= _statements(" ".join(self._strings(call)))
+        if called in ("values", "select", "where"):  # as in `values(cents=text("euros * 100"))`
+            for argument in (*call.args, *call.keywords):
+                inner = (one for one in ast.walk(argument) if isinstance(one, ast.Call))
+                found.attributes |= _words(" ".join(chain(*map(self._strings, inner))))
+        if called == "remove_column" and self._is_ours:
+            given = self._arguments(call, "table", "column")
+            found.released.add(
+                Name.of(given.get("table"), given.get("column"), given.get("schema"))
+            )
+
+    def _strings(self, node: ast.AST) -> Iterator[str]:
+        """Yield the known pieces of a text, also if `+` or `format` puts them together."""
+        if isinstance(node, ast.Constant | ast.Name | ast.JoinedStr):
+            if isinstance(value := self._value(node), str) and value != _UNKNOWN:
+                yield value
+        else:
+            for child in ast.iter_child_nodes(node):
+                yield from self._strings(child)
 
     def _operation(self, called: str, given: dict[str, Any]) -> None:
         found, schema = self.footprint, given.get("schema")
@@ -290,12 +330,13 @@ class _Reader:
 
     def _rename(self, old: Name, new: Name) -> None:
         self.footprint.removed.add(old)
+        self.footprint.renamed.add(old)
         self.footprint.added.add(new)
 
     def _sql(self, sql: str) -> None:
         found = self.footprint
         found.is_complete &= sql != _UNKNOWN
-        sql = re.sub(r"'[^']*'|--[^\n]*|/\*.*?\*/|[\"`]", "", sql, flags=re.DOTALL)
+        sql = _code(sql)
         found.sql_words |= _words(sql)
         for first, others in _DROP.findall(sql):
             found.removed.update(map(Name.of, re.findall(r"[\w.]+", f"{first} {others}")))
@@ -320,6 +361,24 @@ def _actions(sql: str) -> Iterator[tuple[str, Name, Name]]:
                 yield verb.upper(), Name.of(name), Name.of(new)
             elif name.upper() not in ("CHECK", "UNIQUE", "PRIMARY", "FOREIGN"):
                 yield verb.upper(), Name.of(table, name), Name.of(table, new)
+
+
+def _code(sql: str) -> str:
+    return re.sub(r"'[^']*'|--[^\n]*|/\*.*?\*/|[\"`]", "", sql, flags=re.DOTALL)
+
+
+def _statements(sql: str) -> set[str]:
+    return {" ".join(statement.split()) for statement in _code(sql).lower().split(";")}
+
+
+def _read_attribute(node: ast.AST) -> str:
+    match node:
+        case ast.Attribute(ast.Name("sa" | "sqlalchemy") | ast.Attribute(_, "dialect")):
+            return ""  # neither `sa.Text` nor `bind.dialect.name` is a column
+        case ast.Attribute(_, name, ast.Load()) | ast.Subscript(_, ast.Constant(str(name))):
+            return name
+        case _:
+            return ""
 
 
 def _called(call: ast.Call) -> str:

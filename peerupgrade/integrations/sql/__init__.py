@@ -3,9 +3,11 @@
 labels, history               what the revisions say
 ledger, fence, lock, pooler   what the database records, and who may change it
 transactions, table_locks     how the application is kept from waiting
+queries, alerts               SQL as text, and warnings that are always shown
 sqlstates, privileges         what the errors of the database mean
 steps, autogenerate           what Alembic's commands do differently
 columns/                      `replace_column` and `remove_column`
+copies, removals              what a removal that waits would lose or take along
 models                        what the ORM maps
 backfills, backfill_record    what the nodes fill
 contractions, old_columns     what the nodes remove

@@ -5,11 +5,17 @@ from __future__ import annotations
 import logging
 from weakref import WeakKeyDictionary
 
+import sqlalchemy as sa
+
+from peerupgrade.base.reading.footprint import Name
 from peerupgrade.core.messages.inputs import ContractedEarly
 from peerupgrade.core.model.versions import Version
-from peerupgrade.errors import ConfigError
+from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.integrations.sql.columns.change import changes_of
 from peerupgrade.integrations.sql.history import History, Revision, State
 from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND
+from peerupgrade.integrations.sql.ledger import Note
+from peerupgrade.integrations.sql.models import allows_null, existing, mapped_columns
 from peerupgrade.runtime.node import Node, internals_of
 
 _log = logging.getLogger("peerupgrade")
@@ -30,6 +36,31 @@ def report_early(
     early, by_database = _early(history, state, acting), _EARLY.setdefault(node, {})
     by_database[name] = early[-1].id if early else ""
     internals_of(node).feed(ContractedEarly(max(by_database.values())))
+
+
+def check_models(history: History, state: State, connection: sa.Connection) -> None:
+    """Refuse a release whose models need what the contraction of a later release has taken away.
+
+    The cluster admits such a release if the contraction has run without a raise.
+
+    Raises:
+        RefusedError: A mapped column is gone, or no longer allows the NULL that its model allows.
+    """
+    for revision in sorted(state.foreign):
+        taken = {Name(*one.split("\n", 1)) for one in state.ledger.named(Note.TAKEN, revision)}
+        taken |= {change.old_name for change in changes_of(state.ledger, revision, Note.DROPPED)}
+        mapped = {one for one in mapped_columns(history.modules) if one.name.is_in(taken)}
+        for column in sorted(mapped, key=str):
+            if not existing(connection, [column]):
+                problem = f"{column}, which revision {revision} has removed"
+            elif column.is_optional and allows_null(connection, column.name) is False:
+                problem = f"{column} as optional, but revision {revision} has made it NOT NULL"
+            else:
+                continue
+            raise RefusedError(
+                f"this release is too old for its database: {problem}",
+                hint="deploy the later release, or first run `alembic downgrade` with its code",
+            )
 
 
 def check_ahead(node: Node, history: History, state: State, acting: Version | None) -> None:

@@ -17,6 +17,7 @@ from collections.abc import Collection
 from peerupgrade.core.raising.contractions import Wait
 from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.ledger import COMPLETE, NOTES, Executor, Filling, Ledger, Note
+from peerupgrade.integrations.sql.queries import literal
 
 # The values of a question.
 UNKNOWN, RUN, DONE = "unknown", "run", "done"
@@ -87,5 +88,5 @@ def unfinished(known: Ledger, release: str) -> Wait | None:
 
 
 def _update(kind: Note, release: str, name: str, value: str) -> str:
-    row = f"kind = '{kind}' AND subject = '{release}' AND name = '{name}'"
+    row = f"kind = '{kind}' AND subject = {literal(release)} AND name = {literal(name)}"
     return f"UPDATE {NOTES.name} SET value = '{value}' WHERE {row}"  # noqa: S608 - only shown

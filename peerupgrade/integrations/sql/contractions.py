@@ -8,7 +8,7 @@ A contraction cannot be undone, so all of this must hold:
   the one before it, so each member notes its models in the database. After the last such member,
   another bake time keeps the way back open.
 - It does not overtake a due contraction that concerns the same table or column.
-- No value is lost with an old column, and nothing needs it; `old_columns` looks for that.
+- No value is lost with an old column, and nothing needs it; see `old_columns` and `removals`.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from msgspec.structs import replace
 
 from peerupgrade.base.reading.footprint import Name
 from peerupgrade.core.raising.contractions import HAS_DELAY, ContractionLimits, Wait
-from peerupgrade.integrations.sql import backfill_record, ledger
+from peerupgrade.integrations.sql import backfill_record, ledger, removals
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.fence import Fence
 from peerupgrade.integrations.sql.history import History, Revision, State, operations
 from peerupgrade.integrations.sql.labels import CONTRACT
 from peerupgrade.integrations.sql.ledger import Ledger, Note
 from peerupgrade.integrations.sql.lock import exclusive
-from peerupgrade.integrations.sql.models import MappedColumn, existing, mapped_columns
+from peerupgrade.integrations.sql.models import MappedColumn, allows_null, existing, mapped_columns
 from peerupgrade.integrations.sql.steps import OF_CONTRACTION, dependency, due_footprint
 from peerupgrade.integrations.sql.table_locks import briefly, repeating
 
@@ -86,7 +86,11 @@ class Contractions:
             if not known.is_due(revision.id):
                 return None
             timing = self._timing(connection, revision, known, limits) if limits else None
-            return self._obstacle(revision, known) or timing
+            if wait := self._obstacle(revision, known) or timing:
+                return wait
+            is_by_hand = revision.phase == CONTRACT
+            reason = removals.obstacle(connection, revision.script, known) if is_by_hand else ""
+            return Wait(reason, needs_operator=True) if reason else None
 
     def run(self, revision: Revision, fence: Fence) -> Wait | None:
         """Run a hand-written contraction that has passed `check`, or return why it must wait."""
@@ -141,6 +145,8 @@ class Contractions:
         delay_ms = self._history.delay_ms(revision)
         if delay_ms and limits.now_ms < cleared_ms + delay_ms:
             return Wait(HAS_DELAY, cleared_ms + delay_ms)
+        if limits.is_divided:  # a member without the revision cannot have noted its models
+            return limits.doubt
         return None if unmapped_ms is None else limits.bake_wait(int(unmapped_ms))
 
     def _run(self, revision: Revision, fence: Fence) -> None:
@@ -160,10 +166,15 @@ class Contractions:
         if not Ledger.read(connection).is_due(revision.id):
             return
         mapped = existing(connection, mapped_columns(self._history.modules))
+        altered = revision.footprint.altered
+        optional = {name for name in altered if allows_null(connection, name)}
         revision.script.module.upgrade(**self._history.arguments(revision.script))
         if lost := mapped - existing(connection, mapped):
             raise _StillMappedError(min(lost, key=str))
         fence.enter(connection)
+        required = {name for name in optional if not allows_null(connection, name)}
+        for name in required | revision.footprint.lost:
+            ledger.write(connection, Note.TAKEN, revision.id, "", "\n".join(name))
         note_contracted(connection, revision)
 
 

@@ -14,6 +14,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
 from math import inf
 from typing import TypeVar
@@ -32,7 +33,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.integrations.sql import backfill_record, ledger
-from peerupgrade.integrations.sql.ahead import check_ahead, report_early
+from peerupgrade.integrations.sql.ahead import check_ahead, check_models, report_early
 from peerupgrade.integrations.sql.backfills import Registered
 from peerupgrade.integrations.sql.columns import work
 from peerupgrade.integrations.sql.columns.batches import cancellable_pause
@@ -146,6 +147,9 @@ class SqlDatabase:
         self._prepared = internals_of(self._node).process.lifetime, acting
         patience_s = (self._node.settings.start_timeout_s or inf) if self._serves else 0
         if (state := await self._state_at_start(patience_s)) is not None:
+            if state.foreign and self._serves:
+                with suppress(SQLAlchemyError):  # an outage stops no start
+                    await self._connected(partial(check_models, self._history, state))
             check_ahead(self._node, self._history, state, acting)
             for wait in await self._provide(await self._await_expansions(state, acting), acting):
                 _log.error("%s: %s.", self._node.settings.name, wait.reason)

@@ -14,8 +14,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 import sqlalchemy as sa
 from sqlalchemy.schema import CreateTable
 
+from peerupgrade.integrations import catalog
+from peerupgrade.integrations.sql.alerts import alert
+from peerupgrade.integrations.sql.queries import asking
+
 if TYPE_CHECKING:  # the plugin must also load with SQLAlchemy 1.4
     from sqlalchemy import Connection
+
 
 DUE = "due"  # the recorded phase of a contraction that counts as applied, but has not run
 
@@ -57,6 +62,8 @@ class Note(StrEnum):
     DOWNGRADED = "downgraded"  # that downgrade has already run the revision's own function
     FINDING = "finding"  # a `Wait`: what the last look at the old columns has shown, and until when
     REMOVES = "removes"  # by column: a removal that only running the contraction has shown
+    DEPENDENTS = "dependents"  # by column or table: what used it when its contraction was marked
+    TAKEN = "taken"  # by column or table: a contraction has removed it, or set NOT NULL
     CLEARED = "cleared"  # since when no older release runs, by the store's clock
     MAPPED = "mapped"  # by member: the model that maps what the contraction removes
     UNMAPPED = "unmapped"  # since when no member has such a model
@@ -147,6 +154,10 @@ def create(executor: Executor, connection: Connection | None, *more: sa.Table) -
         # Even with IF NOT EXISTS, the statement needs the privilege to create tables.
         if connection is None or not sa.inspect(connection).has_table(table.name):
             executor.execute(CreateTable(table, if_not_exists=True))
+            if connection is not None and connection.dialect.name == "postgresql":
+                for link in catalog.replication(asking(connection), table.name):
+                    message = "The replication by %s stops until each subscriber has the table %s."
+                    alert(message, link, table.name)
 
 
 def set_phase(executor: Executor, revision: str, phase: str) -> None:

@@ -21,6 +21,8 @@ from weakref import WeakKeyDictionary, ref
 
 from sqlalchemy import text
 
+from peerupgrade.integrations.sql.pooler import unprepared
+
 if TYPE_CHECKING:
     from sqlalchemy import Connection
 
@@ -76,6 +78,7 @@ def _wait_until_next(connection: Connection, stack: ExitStack) -> Any:
     except Exception as error:  # noqa: BLE001 - each driver has its own errors
         log.info("Cannot open a second connection (%s): using the first", type(error).__name__)
         return None
+    stack.enter_context(unprepared(second))
     # Only at this level does an idle transaction have no snapshot.
     connection.dialect.set_isolation_level(second.dbapi_connection, "READ COMMITTED")
     cursor, has_waited = second.cursor(), False

@@ -23,6 +23,7 @@ class MappedColumn:
     schema: str | None
     table: str
     column: str
+    is_optional: bool
 
     @property
     def name(self) -> Name:
@@ -38,13 +39,34 @@ def mapped_columns(ignored_modules: Collection[str]) -> set[MappedColumn]:
     orm = sys.modules.get("sqlalchemy.orm.mapper")
     registries = orm._all_registries() if orm else ()  # noqa: SLF001 - there is no public list
     return {
-        MappedColumn(mapper.class_.__name__, column.table.schema, column.table.name, column.name)
+        MappedColumn(
+            mapper.class_.__name__,
+            column.table.schema,
+            column.table.name,
+            column.name,
+            bool(column.nullable),
+        )
         for registry in registries
         for mapper in registry.mappers
         if mapper.class_.__module__ not in ignored_modules
         for column in mapper.columns
         if isinstance(column, sa.Column) and isinstance(column.table, sa.Table)
     }
+
+
+def allows_null(connection: sa.Connection, name: Name) -> bool | None:
+    """Return whether a column of the database allows NULL; None if there is no such column."""
+    inspector, (schema, _, table) = sa.inspect(connection), name.table.rpartition(".")
+    schemas = [one for one in inspector.get_schema_names() if one.lower() == schema]
+    answers = (
+        column["nullable"]
+        for place in (schemas if schema else [None])
+        for found in inspector.get_table_names(place)
+        if found.lower() == table
+        for column in inspector.get_columns(found, place)
+        if column["name"].lower() == name.column
+    )
+    return next(answers, None)
 
 
 def existing(connection: sa.Connection, columns: Iterable[MappedColumn]) -> set[MappedColumn]:

@@ -1,13 +1,15 @@
-"""Keeps psycopg from preparing our statements.
+"""Keeps the driver from preparing our statements.
 
-It prepares a statement that it has run five times. A pooler in transaction mode then sends the next
-one to another session, which does not know it.
+A pooler in transaction mode may send the next use of a prepared statement to another session, which
+does not know it. psycopg prepares a statement that it has run five times. asyncpg prepares each one
+in a round trip of its own, so outside a transaction even the first use fails. Only if the statement
+has no name and the cache is off does asyncpg send the text again together with the values.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import sqlalchemy as sa
@@ -22,14 +24,18 @@ def create_engine(url: str | sa.URL, **options: Any) -> sa.Engine:
 
 
 @contextmanager
-def unprepared(connection: sa.Connection) -> Iterator[None]:
+def unprepared(connection: sa.PoolProxiedConnection) -> Iterator[None]:
     """Prepare no statements on a connection of the application for a while."""
-    if connection.dialect.driver != "psycopg":
+    driver, adapter = connection.driver_connection, connection.dbapi_connection
+    with ExitStack() as stack:
+        for owner, name, value in (
+            (driver, "prepare_threshold", None),
+            # With asyncpg, the public options can only be given when the connection is made.
+            (driver, "_stmt_cache_enabled", False),
+            (adapter, "_prepared_statement_cache", None),
+            (adapter, "_prepared_statement_name_func", lambda: ""),
+        ):
+            if hasattr(owner, name):
+                stack.callback(setattr, owner, name, getattr(owner, name))
+                setattr(owner, name, value)
         yield
-        return
-    driver: Any = connection.connection.driver_connection
-    usual, driver.prepare_threshold = driver.prepare_threshold, None
-    try:
-        yield
-    finally:
-        driver.prepare_threshold = usual

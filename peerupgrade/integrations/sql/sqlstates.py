@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from sqlalchemy.exc import DBAPIError
 
+from peerupgrade.core.model.names import escape_control_characters
+
 INSUFFICIENT_PRIVILEGE = "42501"
 CANCELLED = "57014"  # also by `statement_timeout`
 LOCKED = ("55P03", "40P01")  # by `lock_timeout`, or in a deadlock
@@ -17,7 +19,7 @@ def sqlstate(error: BaseException) -> str:
 
 def first_line(error: DBAPIError) -> str:
     """Return what the database has said, without the statement."""
-    return str(error.orig).partition("\n")[0]
+    return escape_control_characters(str(error.orig).partition("\n")[0])
 
 
 def is_about_value(error: DBAPIError) -> bool:

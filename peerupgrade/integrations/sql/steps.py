@@ -16,7 +16,7 @@ import sqlalchemy as sa
 from alembic.util import CommandError, to_tuple
 
 from peerupgrade.base.reading.footprint import Footprint, Name
-from peerupgrade.integrations.sql import backfill_record, ledger
+from peerupgrade.integrations.sql import backfill_record, copies, ledger, removals
 from peerupgrade.integrations.sql.columns import dropping, filling, reverting, work
 from peerupgrade.integrations.sql.columns.change import ColumnChange, changes_of
 from peerupgrade.integrations.sql.columns.expansion import RUNNING, Running
@@ -34,6 +34,7 @@ log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own c
 
 OF_CONTRACTION = (
     Note.REMOVES,
+    Note.DEPENDENTS,
     Note.CLEARED,
     Note.MAPPED,
     Note.UNMAPPED,
@@ -85,6 +86,8 @@ class Steps:
         self, steps: Sequence[RevisionStep], enter: Callable[[str], None] = lambda _: None
     ) -> None:
         """Adapt the steps of an upgrade. `enter` is called with the revision before each."""
+        if not self._is_new:
+            copies.check(self._scripts, [step.revision for step in steps])
         for step in steps:
             if label(step.revision)[1] or not self._is_new:
                 run = partial(self._upgrade, step.revision, step.migration_fn, enter)
@@ -107,6 +110,8 @@ class Steps:
             message = "Revision %s is left to the cluster: it runs once all nodes act at %s"
             log.info(message, revision, release)
             self._warn_of_required(script, own)
+            if self._connection is not None:
+                removals.mark(self._connection, script)
             phase = DUE
         else:
             with self._overtaking(script, own):
@@ -275,7 +280,7 @@ class Steps:
         elif known.phases.get(revision) != DUE:
             run()
         ledger.set_phase(context, revision, "")
-        ledger.erase(context, revision, Note.PARENTS, *OF_CONTRACTION)
+        ledger.erase(context, revision, Note.PARENTS, Note.TAKEN, *OF_CONTRACTION)
         if phase == EXPAND:
             is_partial = self._is_follow_up(script)
             if _may_have_backfills(script) or not is_partial:

@@ -9,7 +9,7 @@ import sqlalchemy as sa
 
 from peerupgrade import Node, Settings
 from peerupgrade.core.messages.requests import SetHold, SkipMigration
-from peerupgrade.errors import ConfigError, UnavailableError
+from peerupgrade.errors import ConfigError, RefusedError, UnavailableError
 from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.sql.contractor import Contractor
 from tests.support.waiting import wait_until
@@ -455,3 +455,36 @@ async def test_the_cluster_is_asked_again_after_the_comparison(shop, event, monk
     assert "euros" in await shop.columns_after(10)
     await shop.cluster.release_hold() if event == "hold" else shop.cluster.reconnect("a")
     assert "euros" not in await shop.columns_after(30)
+
+
+async def test_a_delayed_drop_waits_for_a_member_that_lacks_the_revision(shop):
+    top = "contract_after = timedelta(seconds=30)"
+    shop.project.add("drop", "ALTER TABLE account DROP fax", contract="cents", top=top)
+    await shop.start("new", "cents", bake_s=1)
+    await shop.cluster.advance(seconds=15)
+    shop.project.path("drop").rename(aside := shop.project.directory / "drop")
+    await shop.start("old", "cents", bake_s=1)
+    aside.rename(shop.project.path("drop"))
+    assert "fax" in await shop.columns_after(40)
+    await shop.stop("old")
+    assert "fax" not in await shop.columns_after(15)
+
+
+@pytest.mark.parametrize(
+    ("dialect", "phase", "line", "said"),
+    [
+        ("postgresql", "contract", "ALTER TABLE account ALTER euros SET NOT NULL", "made it NOT"),
+        ("sqlite", "contract", "DROP TABLE account", "removed"),
+        ("sqlite", "expand", CENTS, "removed"),
+    ],
+)
+async def test_a_release_whose_models_no_longer_fit_is_refused(shop, phase, line, said):
+    shop.project.add("late", line, **{phase: "cents"})
+    shop.project.upgrade()
+    await shop.start("new", "cents", bake_s=1)
+    await shop.cluster.advance(seconds=15)
+    shop.project.path("late").unlink()
+    await shop.start("fits", "cents")
+    shop.project.map("euros")
+    with pytest.raises(RefusedError, match=rf"account\.euros.*revision late has {said}"):
+        await shop.start("old", "cents")

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias, TypeVar
 
 import sqlalchemy as sa
 
+from peerupgrade.core.model.names import escape_control_characters
 from peerupgrade.integrations.sql.columns.statements import Statements, escaped, listed
 from peerupgrade.integrations.sql.table_locks import is_in_the_way
 
@@ -106,5 +107,5 @@ def cancellable_pause() -> Iterator[Pause]:
 
 def shown(key: Key) -> str:
     """Return a key for a message."""
-    text = ", ".join(map(str, key))[:40]
+    text = escape_control_characters(", ".join(map(str, key))[:40])
     return text if len(key) == 1 else f"({text})"

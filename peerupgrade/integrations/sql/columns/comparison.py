@@ -18,6 +18,7 @@ from peerupgrade.base.wording.sentences import counted
 from peerupgrade.integrations.sql.columns import batches
 from peerupgrade.integrations.sql.columns.batches import Batch, Key, Pause
 from peerupgrade.integrations.sql.columns.statements import Statements, has_word
+from peerupgrade.integrations.sql.columns.waivers import waiver
 from peerupgrade.integrations.sql.sqlstates import first_line, is_about_value
 
 _NO_COLUMN = re.compile(r"(?i)'[^']*'|(::|\bAS\s+)\w+|\w+[(.]")  # text, types, functions, tables
@@ -67,9 +68,8 @@ def losses(sql: Statements, pause: Pause, *, is_lossy: bool) -> str:
 def remedy(sql: Statements, *, is_lossy: bool) -> str:
     """Return the sentence that says what to do about losses."""
     correct = f"Update those rows until {sql.change.old} and {sql.change.new} agree"
-    accept = (
-        f', or accept the loss with lossy = ["{sql.change.old_name}"] at the top of the revision'
-    )
+    line = waiver("lossy", sql.change.old_name)
+    accept = f", or accept the loss with {line} at the top of the revision"
     return correct if is_lossy else correct + accept
 
 

@@ -12,10 +12,10 @@ import logging
 from collections.abc import Mapping
 
 from peerupgrade.integrations.sql import ledger
-from peerupgrade.integrations.sql.columns import comparison, work
+from peerupgrade.integrations.sql.columns import comparison, replicas, work
 from peerupgrade.integrations.sql.columns.batches import Pause
 from peerupgrade.integrations.sql.columns.statements import Statements
-from peerupgrade.integrations.sql.columns.waivers import Waivers
+from peerupgrade.integrations.sql.columns.waivers import Waivers, waiver
 from peerupgrade.integrations.sql.ledger import Ledger, Note
 
 log = logging.getLogger("alembic.runtime.migration")
@@ -35,16 +35,26 @@ def check_dependents(sql: Statements, waivers: Waivers) -> None:
         users = " and ".join(map(str, found[:_DEPENDENTS_SHOWN]))
         raise StillNeededError(
             f"{sql.change.old_name} is still used by {users}. Change or drop that;"
-            f' or, if it does not matter, write ignored_dependents = ["{found[0].name}"] at the'
-            f" top of the revision"
+            f" or, if it does not matter, write {waiver('ignored_dependents', found[0].name)} at"
+            f" the top of the revision"
         )
+    name, is_required = sql.change.old_name, sql.change.before.is_required
+    if reason := replicas.obstacle(
+        sql.connection, sql.table, name, waivers, is_required=is_required
+    ):
+        raise StillNeededError(reason)
+
+
+def removed_columns(sql: Statements) -> set[str]:
+    """Return the columns of the table that wait for their drop, and have no replacement."""
+    changes = (change for _, change in work.in_progress(Ledger.read(sql.connection)))
+    table = sql.change.old_name.table
+    return {one.old for one in changes if not one.new and one.old_name.table == table}
 
 
 def _emptied_indexes(sql: Statements) -> set[str]:
     """Return the indexes whose columns are all being removed."""
-    changes = (change for _, change in work.in_progress(Ledger.read(sql.connection)))
-    table = sql.change.old_name.table
-    removed = {one.old for one in changes if not one.new and one.old_name.table == table}
+    removed = removed_columns(sql)
     return {index.name for index in sql.change.before.indexes if removed.issuperset(index.columns)}
 
 

@@ -6,12 +6,20 @@ import logging
 from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING
 
 import sqlalchemy as sa
 
 from peerupgrade.errors import ConfigError
-from peerupgrade.integrations.sql.columns import batches, comparison, dropping, filling, work
+from peerupgrade.integrations.sql.columns import (
+    batches,
+    comparison,
+    dropping,
+    filling,
+    replicas,
+    work,
+)
 from peerupgrade.integrations.sql.columns.change import ColumnChange
 from peerupgrade.integrations.sql.columns.statements import Statements, quoted
 from peerupgrade.integrations.sql.columns.waivers import Waivers
@@ -100,15 +108,37 @@ class Running:
                 )
             if sql.change.new:
                 _check_expressions(sql)
+            else:
+                sql.briefly(partial(_check_removal, sql, Waivers.of(self.script)))
             _warn(sql)
 
 
 RUNNING: ContextVar[Running | None] = ContextVar("expansion", default=None)
 
 
+def _check_removal(sql: Statements, waivers: Waivers) -> None:
+    """Refuse a removal if the new release could not write while the column waits."""
+    change, omitted = sql.change, dropping.removed_columns(sql)
+    for rule in sql.catalog.restrictions(omitted):
+        # No author can rule out that the rows which share a default collide.
+        may_be_ignored = rule.kind == "check" or not (change.default or change.before.default)
+        if not (may_be_ignored and rule.name in waivers.ignored_dependents):
+            raise change.refusal(
+                f"until the drop, {rule} may reject the rows that the new release writes without"
+                f" {' and '.join(sorted(omitted))}",
+                f"drop that {rule.kind} earlier in the revision; it goes with the column anyway",
+            )
+    if failure := dropping.broken_write(sql.catalog.try_writes(), sql.catalog.try_writes(*omitted)):
+        raise change.refusal(
+            f"without a value for it, {failure}",
+            "give another `default`, or change the trigger or the constraint that causes this",
+        )
+
+
 def _warn(sql: Statements) -> None:
     """Say in which ways the previous release is not served as before."""
     change = sql.change
+    replicas.warn(sql.connection, sql.table, change.old_name, change.new)
     if change.converts and (inputs := comparison.other_inputs(sql)):
         log.warning(
             "%s is not computed again when %s changes, and such a row will hold back the drop. To"

@@ -12,12 +12,20 @@ from typing import TypeVar
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError
 
+from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql import table_locks
 from peerupgrade.integrations.sql.columns.change import ForeignKey, Index
 from peerupgrade.integrations.sql.columns.postgresql_catalog import PostgreSQLCatalog, uncollated
 from peerupgrade.integrations.sql.columns.postgresql_trigger import FILLS, SyncTrigger, differs
 from peerupgrade.integrations.sql.columns.statements import Statements, listed, quoted
-from peerupgrade.integrations.sql.sqlstates import CANCELLED, INSUFFICIENT_PRIVILEGE, sqlstate
+from peerupgrade.integrations.sql.lock import OF_NODE
+from peerupgrade.integrations.sql.sqlstates import (
+    CANCELLED,
+    INSUFFICIENT_PRIVILEGE,
+    LOCKED,
+    first_line,
+    sqlstate,
+)
 from peerupgrade.integrations.sql.transactions import set_settings, settings
 
 log = logging.getLogger("alembic.runtime.migration")
@@ -200,14 +208,32 @@ class PostgreSQL(Statements):
         """Build indexes, also after an interrupted attempt, which may have left one invalid."""
         for index in indexes:
             name, unique = quoted(index.name), "UNIQUE" if index.is_unique else ""
-            self._drop_index(index)
-            log.info("Building the index %s", index.name)
-            self.run(
-                f"CREATE {unique} INDEX {self._how} {name} ON {self.table}"
-                f" ({listed(index.columns)})"
-            )
+            with self._explaining_timeouts(f"the index {index.name} was not built"):
+                self._drop_index(index)
+                log.info("Building the index %s", index.name)
+                self.run(
+                    f"CREATE {unique} INDEX {self._how} {name} ON {self.table}"
+                    f" ({listed(index.columns)})"
+                )
             if index.is_constraint:
                 self._alter(f"ADD CONSTRAINT {name} UNIQUE USING INDEX {name}")
+
+    @contextmanager
+    def _explaining_timeouts(self, failure: str) -> Iterator[None]:
+        """Explain that the connection's own time limit has ended a long, harmless statement."""
+        try:
+            yield
+        except DBAPIError as error:
+            if sqlstate(error) not in (CANCELLED, *LOCKED):
+                raise
+            setting = "statement_timeout" if sqlstate(error) == CANCELLED else "lock_timeout"
+            hint = f"end long transactions, or raise {setting} for this connection, and try again"
+            if self.connection.info.get(OF_NODE):  # a node knows the driver's error, and retries
+                error.add_note(f"So {failure}: {hint}.")
+                raise
+            raise ConfigError(
+                f"{failure} ({first_line(error)}), but the running release keeps working", hint=hint
+            ) from None
 
     @property
     def _how(self) -> str:
@@ -226,7 +252,8 @@ class PostgreSQL(Statements):
             if self.change.before.is_required:
                 # With a valid check, SET NOT NULL need not scan the table while it is locked.
                 self._alter(drop, f"ADD {check} CHECK ({self.new} IS DISTINCT FROM NULL) NOT VALID")
-                self.run(f"ALTER TABLE {self.table} VALIDATE {check}")
+                with self._explaining_timeouts(f"{self.change.new_name} was not made NOT NULL"):
+                    self.run(f"ALTER TABLE {self.table} VALIDATE {check}")
                 self._alter(f"ALTER {self.new} SET NOT NULL", drop)
         except sa.exc.IntegrityError:
             if self.commits:  # even an invalid index or check refuses writes
@@ -235,7 +262,8 @@ class PostgreSQL(Statements):
                     self._drop_index(index)
             raise
         self._replace_function(self._sync.body(is_filled=True))
-        self.run(f"ANALYZE {self.table} ({self.new})")
+        with self._explaining_timeouts(f"{self.change.new_name} was not analyzed"):
+            self.run(f"ANALYZE {self.table} ({self.new})")
 
     def seal(self, is_kept: str) -> bool:
         """Refuse writes to the old column that violate a condition."""

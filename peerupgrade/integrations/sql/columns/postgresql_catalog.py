@@ -8,20 +8,22 @@ names that a function puts together.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 import sqlalchemy as sa
 from sqlalchemy.exc import DBAPIError, IntegrityError
 
+from peerupgrade.integrations import catalog
+from peerupgrade.integrations.catalog import Dependent
 from peerupgrade.integrations.sql.columns.change import Column, ForeignKey, Index
 from peerupgrade.integrations.sql.columns.statements import (
     Catalog,
-    Dependent,
     has_word,
     listed,
     quoted,
 )
+from peerupgrade.integrations.sql.queries import asking
 from peerupgrade.integrations.sql.sqlstates import CANCELLED, LOCKED, first_line, sqlstate
 
 _WRITE_MS = 150
@@ -56,22 +58,6 @@ _PLAIN_INDEXES = """
     WHERE indrelid = to_regclass(:table) AND :column = ANY(columns) AND indimmediate
         AND NOT (indisprimary OR indisexclusion OR indisreplident)
         AND right(pg_get_indexdef(indexrelid), length(tail)) = tail"""
-# `goes_along` is true for an object that PostgreSQL drops with the column.
-_DEPENDENTS = """
-    SELECT replace(pg_describe_object(classid, objid, objsubid), 'rule _RETURN on ', '')
-            AS description,
-        (pg_identify_object(classid, objid, objsubid)).type AS kind,
-        coalesce(conname::text, (pg_identify_object(classid, objid, objsubid)).name) AS name,
-        bool_or(deptype = 'a') AS goes_along, contype,
-        (SELECT count(DISTINCT refobjsubid) > 1 FROM pg_depend AS other
-            WHERE (other.classid, other.objid) = (own.classid, own.objid) AND refobjsubid > 0
-                AND refobjid = to_regclass(:table) AND deptype = 'a') AS is_composite
-    FROM pg_depend AS own JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-        LEFT JOIN pg_constraint ON (pg_constraint.tableoid, pg_constraint.oid) = (classid, objid)
-    WHERE refclassid = 'pg_class'::regclass AND refobjid = to_regclass(:table) AND attname = :column
-        AND contype IS DISTINCT FROM 'n'
-        AND objid NOT IN (SELECT oid FROM pg_attrdef WHERE (adrelid, adnum) = (attrelid, attnum))
-    GROUP BY classid, objid, objsubid, conname, contype ORDER BY 1"""
 _FOREIGN_KEYS = """
     SELECT conname::text, pg_get_constraintdef(pg_constraint.oid),
         (pg_identify_object('pg_class'::regclass, confrelid, 0)).identity, cardinality(conkey) > 1
@@ -153,9 +139,10 @@ class PostgreSQLCatalog(Catalog):
             for index in self.ask(_PLAIN_INDEXES)
         )
 
-    def _listed(self, carried: Iterable[Index]) -> list[Any]:
-        names = {name for index in carried for name in (index.name, quoted(index.name))}
-        return [dependent for dependent in self.ask(_DEPENDENTS) if dependent.name not in names]
+    def _listed(self, carried: Iterable[Index]) -> list[Dependent]:
+        names = {index.name for index in carried}
+        found = catalog.dependents(asking(self.connection), self.table, self.change.old)
+        return [dependent for dependent in found if dependent.name not in names]
 
     def _code(self, query: str) -> list[tuple[str, str]]:
         return [(name, _COMMENT_OR_TEXT.sub(r" \1", code)) for name, code in self.ask(query)]
@@ -180,6 +167,13 @@ class PostgreSQLCatalog(Catalog):
     def check_shared_use(self, ignored: Iterable[str]) -> None:
         """Raise `ConfigError` if two releases could not write the old and the new column."""
         change, before = self.change, self.change.before
+        for link in catalog.replication(asking(self.connection), self.table):
+            if link.kind == catalog.SUBSCRIPTION:
+                raise change.refusal(
+                    f"{link} writes its table, and the trigger would overwrite replicated values",
+                    f"on this subscriber, add {change.new} and allow NULL in {change.old} with"
+                    " plain SQL, and skip the revision with `alembic stamp`",
+                )
         for trigger in self._copying_triggers():
             if trigger.name not in ignored:
                 raise change.refusal(
@@ -207,11 +201,9 @@ class PostgreSQLCatalog(Catalog):
         change, before = self.change, self.change.before
         carried = set(before.indexes) & set(self._plain_indexes()) if change.new else ()
         found = [
-            Dependent(one.kind, one.name.strip('"'))
-            if one.name
-            else Dependent(*one.description.split(" ", 1))
+            Dependent(one.kind, one.name)
             for one in self._listed(carried)
-            if change.new or not one.goes_along or (one.is_composite and one.contype != "f")
+            if change.new or not one.goes_along or (one.is_composite and not one.is_foreign_key)
         ]
         found += self._naming_triggers() + self._copying_triggers()
         found += [
@@ -228,6 +220,10 @@ class PostgreSQLCatalog(Catalog):
             found += [Dependent("a later change:", what) for what in gained if gained[what]]
         return list(dict.fromkeys(found))
 
+    def restrictions(self, omitted: Collection[str]) -> list[Dependent]:
+        """Return the checks and indexes that may reject rows without some removed columns."""
+        return catalog.restrictions(asking(self.connection), self.table, omitted)
+
     def rules(self, column: str) -> tuple[bool, bool] | None:
         """Return whether a column is NOT NULL, and whether it has a default; None if it is gone."""
         found = self.column(column)
@@ -236,10 +232,10 @@ class PostgreSQLCatalog(Catalog):
             not (found.default_sql or "NULL::").startswith("NULL::"),
         )
 
-    def try_writes(self, omitted: str) -> Mapping[str, str]:
+    def try_writes(self, *omitted: str) -> Mapping[str, str]:
         """Write one row of the table in each way, and roll that back."""
         table, results = self.table, {}
-        columns = [column for column in self.ask(_WRITABLE) if column.attname != omitted]
+        columns = [column for column in self.ask(_WRITABLE) if column.attname not in omitted]
         row, names = (
             f"ctid = (SELECT ctid FROM {table} LIMIT 1)",
             listed(one.attname for one in columns),

@@ -8,8 +8,9 @@ from typing import Any
 
 import sqlalchemy as sa
 
+from peerupgrade.integrations.catalog import Dependent
 from peerupgrade.integrations.sql.columns.change import Column, Index
-from peerupgrade.integrations.sql.columns.statements import Catalog, Dependent, has_word, quoted
+from peerupgrade.integrations.sql.columns.statements import Catalog, has_word, quoted
 from peerupgrade.integrations.sql.sqlstates import first_line
 
 _COMMENT_OR_TEXT = r"--[^\n]*|/\*.*?\*/|'[^']*'"
@@ -133,14 +134,18 @@ class SQLiteCatalog(Catalog):
         ]
         return [*self._users(carried), *self._incoming_keys()]
 
+    def restrictions(self, _omitted: Iterable[str]) -> list[Dependent]:
+        """Return nothing, because `describe` refuses every check, and all but plain indexes."""
+        return []
+
     def rules(self, column: str) -> tuple[bool, bool] | None:
         """Return whether a column is NOT NULL, and whether it has a default; None if it is gone."""
         found = (one for one in self.columns() if one.name == column)
         return next(((bool(one.notnull), one.dflt_value is not None) for one in found), None)
 
-    def try_writes(self, omitted: str) -> Mapping[str, str]:
+    def try_writes(self, *omitted: str) -> Mapping[str, str]:
         """Compile each kind of write. SQLite compiles the table's triggers with it."""
-        names = [quoted(name) for name in self.names() if name != omitted]
+        names = [quoted(name) for name in self.names() if name not in omitted]
         writes = {
             "UPDATE": f"{self.table} SET {', '.join(f'{name} = {name}' for name in names)}",
             "DELETE": f"FROM {self.table}",

@@ -4,26 +4,17 @@ from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import sha256
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 import sqlalchemy as sa
 
+from peerupgrade.integrations.catalog import Dependent
 from peerupgrade.integrations.sql.columns.change import Column, ColumnChange, Index
 
 _T = TypeVar("_T")
-
-
-class Dependent(NamedTuple):
-    """Something that would break or vanish with the old column, such as an index."""
-
-    kind: str
-    name: str
-
-    def __str__(self) -> str:
-        return f"{self.kind} {self.name}"
 
 
 class Target:
@@ -78,12 +69,16 @@ class Catalog(Target, ABC):
         """Return what needs the old column now."""
 
     @abstractmethod
+    def restrictions(self, omitted: Collection[str], /) -> list[Dependent]:
+        """Return the checks and indexes that may reject rows without some removed columns."""
+
+    @abstractmethod
     def rules(self, column: str) -> tuple[bool, bool] | None:
         """Return whether a column is NOT NULL, and whether it has a default; None if it is gone."""
 
     @abstractmethod
-    def try_writes(self, omitted: str) -> Mapping[str, str]:
-        """Try each kind of write without one column, and return its error, or "" if it works.
+    def try_writes(self, *omitted: str) -> Mapping[str, str]:
+        """Try each kind of write without some columns, and return its error, or "" if it works.
 
         A kind is left out if the attempt has shown neither.
         """

@@ -6,6 +6,7 @@ has run. So they are read from its module each time, like `contract_after`.
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -22,7 +23,7 @@ class Waivers:
 
     Attributes:
         lossy: The old columns, such as "sale.status", whose conversion may lose information.
-        ignored_dependents: The names of functions, triggers and indexes that hold back no drop.
+        ignored_dependents: The names of the objects, such as indexes, that hold back no drop.
     """
 
     lossy: frozenset[str]
@@ -40,4 +41,15 @@ class Waivers:
 
     def is_lossy(self, change: ColumnChange) -> bool:
         """Return True if a conversion may lose information."""
-        return str(change.old_name) in {str(Name.of(name)) for name in self.lossy}
+        return self.may_lose(change.old_name)
+
+    def may_lose(self, name: Name) -> bool:
+        """Return True if values of a column or a table may be lost."""
+        return str(name) in {str(Name.of(one)) for one in self.lossy}
+
+
+def waiver(variable: str, name: object) -> str:
+    """Return the line of Python that an author pastes into a revision."""
+    text = str(name)
+    quoted = json.dumps(text, ensure_ascii=False) if text.isprintable() else repr(text)
+    return f"{variable} = [{quoted}]"

@@ -1,0 +1,83 @@
+"""Refuses an upgrade that copies a column or a table, and then leaves its removal to the cluster.
+
+Plain Alembic would remove it at once, so the previous release would fail to write there. If the
+removal waits, those writes succeed, but they come after the copy and are lost with the drop.
+
+The source of the revisions decides, so the refusal comes before any of them has run, and a database
+without rows gets the same answer as production. Any read in a revision that also writes rows counts
+as a copy, because the values may pass through Python.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from functools import cache
+from typing import TYPE_CHECKING
+
+from peerupgrade.base.reading.footprint import Footprint, Name
+from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql.columns.statements import has_word
+from peerupgrade.integrations.sql.columns.waivers import Waivers, waiver
+from peerupgrade.integrations.sql.labels import CONTRACT, footprint_of, label
+
+if TYPE_CHECKING:
+    from alembic.script import Script, ScriptDirectory
+
+_DEFINITION = re.compile(r"\s*(alter|drop|grant|revoke|comment|create(?!( \w+)? table))\b")
+_WRITE = re.compile(r"\b(update\b.*\bset|into|create\b.*\btable\b.*\bas \(?(select|table|with))\b")
+_WRITING_CALLS = {"update", "insert", "bulk_insert", "add", "add_all", "merge", "flush", "commit"}
+_TARGET = re.compile(r"\binto [\w.]+ ?(\((?!select)[^)]*\))?")
+_ASSIGNED = re.compile(r"(?:\bset |, ?)(\w+) ?=(?![^(]*\))")
+_ALL_COLUMNS = re.compile(r"(select |returning |, ?|\.)\*|\b(as|^ *) table\b")
+
+
+def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
+    """Raise `ConfigError` if a pending revision removes what the same deploy has copied."""
+    footprint = cache(footprint_of)
+    for script in pending:
+        (release, phase), own = label(script), footprint(script)
+        if not (names := own.lost - own.renamed if phase == CONTRACT else own.released):
+            continue
+        deploy = {
+            one.revision: footprint(one)
+            for one in scripts.walk_revisions()
+            if (one in pending or label(one)[0] == release) and label(one)[1] != CONTRACT
+        }
+        for name in sorted(names):
+            is_synced = any(one.has_trigger and one.mentions(name) for one in deploy.values())
+            copier = next((key for key, one in deploy.items() if _copies(one, name)), None)
+            if copier and not is_synced and not Waivers.of(script).may_lose(name):
+                raise ConfigError(
+                    f"revision {copier} copies {name}, but the previous release keeps writing"
+                    f" there, and those values would be lost when the cluster drops it",
+                    hint="use replace_column, or a trigger and a backfill (see `peerupgrade guide"
+                    f" sql`); if no such write matters, write {waiver('lossy', name)} at the top"
+                    f" of revision {script.revision}",
+                )
+
+
+def _copies(revision: Footprint, name: Name) -> bool:
+    statements = [one for one in revision.statements if not _DEFINITION.match(one)]
+    if not (any(map(_WRITE.search, statements)) or revision.calls & _WRITING_CALLS):
+        return False
+    if name.column:
+        is_read = name.column in revision.attributes
+    else:
+        is_read = bool(revision.calls & {"select", "query"})
+    is_read_in_python = is_read and revision.mentions(Name(name.table))
+    return is_read_in_python or any(_reads(statement, name) for statement in statements)
+
+
+def _reads(statement: str, name: Name) -> bool:
+    table, sources = name.table.rpartition(".")[2], _ASSIGNED.sub(" ", _TARGET.sub(" ", statement))
+    if not (has_word(sources, table) and (_WRITE.search(statement) or "select" in statement)):
+        return False
+    if updated := re.match(rf"(update|delete from) ([\w.]+\.)?{re.escape(table)}\b", statement):
+        assigned = set(_ASSIGNED.findall(statement))
+        if not name.column or updated[1] != "update" or assigned == {name.column}:
+            return False  # it only cleans up what is going to be removed
+    if not name.column:  # it may also be a function or a type, which holds no values
+        source = rf"(\b(from|join|table|using) |, ?)(\w+\.)?{re.escape(table)}(?![\w(])"
+        return bool(re.search(source, sources))
+    return has_word(sources, name.column) or bool(_ALL_COLUMNS.search(sources))

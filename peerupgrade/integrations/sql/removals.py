@@ -1,0 +1,90 @@
+"""Looks at what a hand-written contraction removes, when it is marked and before it runs.
+
+Plain Alembic would run the contraction when we only mark it. So it may take along whatever depends
+on its columns and tables at that moment, but nothing that is created while it waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
+
+import sqlalchemy as sa
+
+from peerupgrade.base.reading.footprint import Name
+from peerupgrade.integrations import catalog
+from peerupgrade.integrations.sql import ledger
+from peerupgrade.integrations.sql.alerts import alert
+from peerupgrade.integrations.sql.columns import replicas
+from peerupgrade.integrations.sql.columns.waivers import Waivers, waiver
+from peerupgrade.integrations.sql.labels import footprint_of
+from peerupgrade.integrations.sql.ledger import Ledger, Note
+from peerupgrade.integrations.sql.queries import asking
+from peerupgrade.integrations.sql.table_locks import briefly
+
+if TYPE_CHECKING:
+    from alembic.script import Script
+
+
+# A footprint has its names in lower case.
+_FIND = """
+    SELECT pg_class.oid::regclass::text, coalesce(attname::text, ''), attnotnull IS TRUE
+    FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+        LEFT JOIN pg_attribute ON attrelid = pg_class.oid AND lower(attname) = :column
+    WHERE relkind IN ('r', 'p', 'v', 'm') AND (attname IS NOT NULL OR :column = '') AND (
+        lower(nspname || '.' || relname) = :table
+        OR lower(relname) = :table AND pg_table_is_visible(pg_class.oid))"""
+
+
+class _Removal(NamedTuple):
+    name: Name
+    table: str  # as SQL
+    column: str
+    is_required: bool
+
+
+def _removals(connection: sa.Connection, script: Script) -> Iterator[_Removal]:
+    if connection.dialect.name == "postgresql":
+        for name in sorted(footprint_of(script).lost):
+            for row in connection.execute(sa.text(_FIND), name._asdict()).all():
+                yield _Removal(name, *row)
+
+
+def mark(connection: sa.Connection, script: Script) -> None:
+    """Note what a contraction may take along, and warn of what its wait can break."""
+    ask, removals = asking(connection), list(_removals(connection, script))
+    for name, table, column, _ in removals:
+        present = "\n".join(map(str, catalog.dependents(ask, table, column)))
+        ledger.write(connection, Note.DEPENDENTS, script.revision, present, str(name))
+        replicas.warn(connection, table, name)
+    for table in sorted({one.table for one in removals if one.column}):
+        omitted = [one.column for one in removals if one.table == table]
+        for rule in briefly(connection, partial(catalog.restrictions, ask, table, omitted)):
+            alert(
+                "The %s stays until then, and may reject rows of %s without %s. Drop it in an"
+                " expansion, unless the new release or a trigger supplies the value.",
+                *(rule, table, " and ".join(omitted)),
+            )
+
+
+def obstacle(connection: sa.Connection, script: Script, known: Ledger) -> str:
+    """Return why a contraction waits for an operator, or "" if it does not."""
+    waivers, own = Waivers.of(script), footprint_of(script)
+    dropped = {name.table.rpartition(".")[2] for name in own.removed if not name.column}
+    for name, table, column, is_required in _removals(connection, script):
+        if reason := replicas.obstacle(connection, table, name, waivers, is_required=is_required):
+            return reason
+        noted = known.get(Note.DEPENDENTS, script.revision, str(name))
+        if noted is None or name in own.renamed:  # `--sql` and earlier releases note nothing
+            continue
+        for one in catalog.dependents(asking(connection), table, column):
+            is_harmed = (column and one.is_composite) or not one.goes_along
+            is_meant = one.name in waivers.ignored_dependents or one.name.lower() in dropped
+            if is_harmed and not is_meant and f"\n{one}\n" not in f"\n{noted}\n":
+                return (
+                    f"{name} is used by {one}, which was created after the revision. Change or"
+                    f" drop that; or, if it does not matter, write"
+                    f" {waiver('ignored_dependents', one.name)} at the top of the revision"
+                )
+    return ""
