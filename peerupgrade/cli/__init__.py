@@ -20,6 +20,7 @@ from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.base.reading.guesses import means_store
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
+from peerupgrade.core.model.names import escape_control_characters
 from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
 
 if TYPE_CHECKING:
@@ -252,12 +253,17 @@ def _print_traceback(error: Exception) -> None:
     print(masked("".join(traceback.format_exception(error))), end="", file=sys.stderr)
 
 
+def _one_line(text: str) -> str:
+    """Join the lines of a text. Other spaces stay, because a quoted name may contain them."""
+    return escape_control_characters(" ".join(filter(None, map(str.strip, text.splitlines()))))
+
+
 def _report_error(error: PeerUpgradeError) -> int:
     if _debugging():
         _print_traceback(error)
-    print(f"peerupgrade: {pasteable(' '.join(str(error).split()))}", file=sys.stderr)
+    print(f"peerupgrade: {pasteable(_one_line(str(error)))}", file=sys.stderr)
     for note in getattr(error, "__notes__", ()):
-        print(masked(note), file=sys.stderr)
+        print(*map(escape_control_characters, masked(note).split("\n")), sep="\n", file=sys.stderr)
     return error.exit_code
 
 
@@ -266,7 +272,7 @@ def _report_bug(error: Exception) -> int:
         _print_traceback(error)
     if not IS_POSIX:  # the command has probably used something that Windows lacks
         return _report_error(unsupported("this command"))
-    text = masked(" ".join(f"{type(error).__name__}: {error}".split()))
+    text = _one_line(masked(f"{type(error).__name__}: {error}"))
     print(
         f"peerupgrade: internal error, please report this bug: {text};"
         " PEERUPGRADE_DEBUG=1 shows the traceback",

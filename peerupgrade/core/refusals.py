@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.core.messages.replies import Refused
 from peerupgrade.core.model.member import Member, MembershipState, health_text, is_healthy
 from peerupgrade.core.model.names import join_names
@@ -92,11 +93,12 @@ def other_store_error(name: str, was: str, now: str) -> RefusedError:
     the address in its settings, or "" if they give none.
     """
     here = f"but the store at {now} does not have it" if now else "but no store is given"
-    back = f"give --store {was} again" if "://" in was else "start the node without a store again"
+    word = shell_word(was)
+    back = f"give --store {word} again" if "://" in was else "start the node without a store again"
     return RefusedError(
         f"the cluster of node {name!r} is in the store at {was}, {here}",
         rule=Rule.OTHER_STORE,
-        hint=f"{back}. If the cluster has moved, add --moved-from {was} once. If the node is to"
+        hint=f"{back}. If the cluster has moved, add --moved-from {word} once. If the node is to"
         " join another cluster, delete its state directory",
     )
 

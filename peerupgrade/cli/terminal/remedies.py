@@ -8,13 +8,14 @@ sentences, also those of older releases, so the commands in them are found by th
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Mapping
 from functools import cache
 
-# A command ends at punctuation, or where its sentence goes on with one of these words.
-_PROSE = "and|begins|checks|if|lists|names|on|or|says|shows|then|there|to|with"
-_ARGUMENT = r"""'[^']*'|"[^"]*"|[^\s;`()'"]*[^\s;`()'",.:]|\.\.\."""
+from peerupgrade.base.wording.quoting import PROSE, shell_word
+
+_AT_END = r"(?=[;,`]| --|$)"  # no sentence goes on here, so the word before is an argument
+_QUOTED = r"""(?:\$?'[^']*'|"[^"]*")+"""
+_ARGUMENT = rf"""{_QUOTED}|[^\s;`()'"]*[^\s;`()'",.:](?:\.(?=[;,`]| --))?|\.\.\."""
 
 _kept: dict[str, str] = {}
 
@@ -33,18 +34,21 @@ def pasteable(text: str, space: str = " ") -> str:
 
 
 def _completed(found: re.Match[str]) -> str:
-    command, words = found[0], found[0].split()
+    command = found[0].removeprefix("peerupgrade ")
+    words = re.findall(rf"{_QUOTED}|\S+", command)
+    end = words.index("--") if "--" in words else len(words)  # no option may follow it
+    words, positional = words[:end], words[end:]
     # A command for another machine or node has only its cluster in common with this one.
     is_elsewhere = found.string.startswith((" there", " on "), found.end())
     is_elsewhere |= any(option in words for option in ("--node", "--server", "--store"))
     options = [
-        f"{option} {shlex.quote(value)}"
+        f"{option} {shell_word(value)}"
         for option, value in _kept.items()
         if option not in words and (option == "--cluster" or not is_elsewhere)
     ]
     if not options:
-        return command
-    return " ".join(("peerupgrade", command.removeprefix("peerupgrade "), *options))
+        return found[0]
+    return " ".join(("peerupgrade", *words, *options, *positional))
 
 
 @cache
@@ -54,5 +58,6 @@ def _commands() -> re.Pattern[str]:
 
     names = "|".join(one.words for group in GROUPS.values() for one in group if one.responds)
     start = r"\bpeerupgrade |(?:(?<=, or )|(?<=: ))(?=upgrade )"  # alternatives omit the first word
-    argument = rf" (?!(?:{_PROSE})(?![\w.-]))(?:{_ARGUMENT})"
+    prose = rf"(?:there|(?:{PROSE})(?!{_AT_END}))(?![\w.-]|[:,/@=+%]\S)"
+    argument = rf" (?!{prose})(?:{_ARGUMENT})"
     return re.compile(rf"(?:{start})(?:{names})(?:\|\w+)*(?![\w-])(?:{argument})*")

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 from msgspec.structs import replace
 
+from peerupgrade.base.wording.quoting import shell_arguments
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
 from peerupgrade.core.model.hooks import HookPhase, HookState
@@ -180,16 +180,27 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
             record.at_ms,
             f"record {key!r} of {name} cannot be converted from format {record.format}:"
             f" {record.error}",
-            f"write the record again, or: peerupgrade data retry {name} {shlex.quote(key)};"
-            " to give it up, write skip or delete in place of retry",
+            _parked_remedy(name, key),
         )
         for key, record in records[:_PARKED_SHOWN_MAX]
     ]
     if rest := records[_PARKED_SHOWN_MAX:]:
         evidence = f"{len(rest)} more records of {name} cannot be converted"
-        action = f"fix the codec, then: peerupgrade data retry {name}"
+        action = f"fix the codec, then: peerupgrade data retry {shell_arguments(name)}"
         blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, action))
     return blockers
+
+
+def _parked_remedy(collection: str, key: str) -> str:
+    if not key or "\0" in key:  # no argument can name such a record
+        return (
+            "write or delete the record in your program, or convert all parked records again:"
+            f" peerupgrade data retry {shell_arguments(collection)}"
+        )
+    return (
+        f"write the record again, or: peerupgrade data retry {shell_arguments(collection, key)};"
+        " to give it up, write skip or delete in place of retry"
+    )
 
 
 def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
@@ -227,7 +238,7 @@ def _way_out(hook: HookState) -> str:
     """Say how to get past a hook that cannot succeed in the release that has brought it."""
     if hook.phase == HookPhase.BEFORE:
         return "Or install a newer release that fixes it, or the previous one, on every node"
-    skip = shlex.join(("peerupgrade", "data", "skip-migration", str(hook.version), hook.name))
+    skip = f"peerupgrade data skip-migration {shell_arguments(str(hook.version), hook.name)}"
     fix = f"A newer release can register a corrected {hook.name!r} for {hook.version}"
     if hook.is_command:
         fix = "The command of a newer release runs only after this one"

@@ -1,0 +1,57 @@
+"""A shell and our own parser read the same key from a printed command as the cluster has."""
+
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+
+from peerupgrade import cli
+from peerupgrade.cli.terminal.remedies import keep_options, pasteable
+from peerupgrade.cli.terminal.show import print_item
+from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.reasons.data_reasons import parked
+
+KEYS = [
+    *("O'Brien", 'a "b"', "two  spaces", "$HOME", "*", "a\\b", "né", "on", "there", "Inc.", "a:"),
+    *("-1", "--help", "--cluster", "a --node b", "a -- b", "--", "peerupgrade why"),
+    *("a\nb", "it's\t1", "\x1b[31m", "a\u2028b"),
+]
+
+
+def remedy(key):
+    view = SimpleNamespace(parked={key: SimpleNamespace(at_ms=0, format=1, error="")})
+    return parked(SimpleNamespace(collection="notes", view=view))[0].action
+
+
+@pytest.fixture(autouse=True)
+def _options():
+    keep_options({"--server": "http://127.0.0.1:1", "--cluster": "blue"})
+    yield
+    keep_options({})
+
+
+@pytest.mark.parametrize("key", KEYS)
+def test_the_command_for_a_parked_record_names_its_key(key, capsys):
+    print_item("", [pasteable(plain(remedy(key)))])
+    command = capsys.readouterr().out.partition("peerupgrade ")[2].rpartition(";")[0]
+    assert command.isprintable()
+    words = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"], text=True)
+    given = cli._app().parse_args(words.split("\0")[:-1])[1].arguments
+    assert (given["collection"], given["key"]) == ("notes", key)
+    assert (given["target"].server, given["target"].cluster) == ("http://127.0.0.1:1", "blue")
+
+
+@pytest.mark.parametrize("key", ["", "a\0b"])
+def test_no_deletion_is_offered_for_a_key_that_cannot_be_an_argument(key):
+    assert "in place of retry" not in remedy(key)
+
+
+@pytest.mark.parametrize("rest", ["names", "on; or wait", "lists --now", "example.org.; or wait"])
+def test_a_node_may_be_named_like_a_part_of_a_sentence(rest):
+    command = f"peerupgrade upgrade skip {rest}"
+    assert pasteable(command).startswith(f"{command.partition(';')[0]} --server")
+
+
+def test_an_error_has_no_control_characters(capsys):
+    cli.main(["guide", "sql", "a", "\x1b[31m"])
+    assert "\\x1b[31m" in capsys.readouterr().err
