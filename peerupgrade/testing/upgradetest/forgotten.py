@@ -30,6 +30,8 @@ _COMPARISONS = {
 }
 _SETS_UP_SHELL = re.compile(r"(cd|export|set|\.) .*|\w+=\S*")
 _HAS_COMPARED = re.compile(r"Migrations for '|' not migrated: |New upgrade operations detected")
+# Django also proposes migrations for installed packages, which the user cannot write.
+_OF_PACKAGE = re.compile(r"(?m)^  \S.*(site|dist)-packages/.*\n(    .*\n)*")
 _REPORTS = (
     r"[-+~] (?P<verb>Add|Alter|Remove|Rename) field (?P<column>\w+) \w+ (?P<table>\w+)",
     r"[-+~] (?P<verb>Create model|Rename model|Rename table for) (?P<table>\w+)",
@@ -99,7 +101,7 @@ class ForgottenMigrations:
         """Return what the migration tool reports, or None if it cannot compare."""
         self._site.tell(f"comparing the models of the {release} release with its migrations")
         process = await self._site.run(COMPARISON, self._command, release)
-        text = process.text(0)
+        text = _OF_PACKAGE.sub("", process.text(0))
         if process.status != 0 and not _HAS_COMPARED.search(text):
             return None
         matches = (one for pattern in _REPORTS for one in re.finditer(pattern, text))

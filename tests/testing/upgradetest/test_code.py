@@ -152,3 +152,15 @@ def test_the_migration_tool_finds_what_was_forgotten(tmp_path, files, prepare, o
     assert result["verdict"] == ("not_tested" if forgotten else "passed"), result
     assert names[-1:] == ([f"unmigrated item.{forgotten}"] if forgotten else [])
     assert "lacks a migration" not in str(result["not_tested"])
+
+
+@pytest.mark.trial
+def test_a_migration_that_an_installed_package_lacks_is_no_finding(tmp_path):
+    packaged = {f"lib/site-packages/{name}": text for name, text in DJANGO.items()}
+    models = "lib/site-packages/shop/models.py"
+    commit(tmp_path, packaged)
+    write(tmp_path, {models: packaged[models].replace("AutoField", "BigAutoField")})
+    prepare = "django-admin migrate --pythonpath lib/site-packages --settings settings"
+    _, result = result_of(tmp_path, "--from", "main", "--env", "DB={data}/db", "--prepare", prepare)
+    assert result["verdict"] == "passed", result
+    assert "lacks a migration" not in str(result["not_tested"])
