@@ -65,7 +65,7 @@ def read_fax(item):
     [
         (lambda rows, _: [read_fax(row) for row in rows], "fax", True),
         (lambda rows, _: [read_fax(row) for row in rows], "size", False),
-        (partial(lambda row, _, name: getattr(row, name), name="fax"), "fax", True),
+        (partial(lambda row, _, name: row.filter(**{name: 1}), name="fax"), "fax", True),
         (lambda row, _: model_to_dict(row), "fax", True),
         (lambda row, _: row.__dict__, "fax", True),
         (lambda rows, _: rows.values(), "fax", True),
@@ -87,6 +87,11 @@ def test_which_code_may_copy(code, field, may_read):
     model = deploys.state_of(FIRST).models["club", "item"]
     operation = m.RunPython(code) if callable(code) else m.RunSQL(code)
     assert Code(operation).may_read(model, field, follows_app=True) == may_read
+
+
+def test_a_name_is_not_taken_for_a_harmless_statement():
+    assert Code(update(drop=F("comment"))).mentions("drop")
+    assert Code(m.RunPython(lambda row, _: row.comment)).mentions("comment")
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def run_in_example(tmp_path, module, **variables):
     [
         ("cases", "postgresql"),
         ("values", "postgresql"),
-        ("waiting", "postgresql"),
+        pytest.param("waiting", "postgresql", marks=pytest.mark.trial),
         pytest.param("waiting", "sqlite", marks=pytest.mark.trial),
         pytest.param("cases", "sqlite", marks=pytest.mark.trial),
         pytest.param("operations", "sqlite", marks=pytest.mark.trial),
@@ -71,6 +71,10 @@ def run_in_example(tmp_path, module, **variables):
 def test_the_cases(module, database, tmp_path, request):
     request.getfixturevalue(database)
     run_in_example(tmp_path, module)
+
+
+def test_a_deploy_that_would_lose_writes_is_refused(tmp_path, postgresql):
+    run_in_example(tmp_path, "waiting", PYTEST_ADDOPTS="-k copy")
 
 
 @pytest.mark.trial

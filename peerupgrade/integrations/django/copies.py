@@ -25,7 +25,7 @@ _WORD = re.compile(r"[^\W\d_]+")
 _HARMLESS_MODULE = re.compile(r"django\.(db|utils|contrib\.postgres|core\.exceptions)\b|syzygy\b")
 _NAMELESS_PYTHON = re.compile(
     r"_meta|__dict__|__import__|vars|dir|globals|eval|exec|open|read_text|import_\w+|environ"
-    r"|getenv|pickle|subprocess|introspection|callproc"
+    r"|getattr|getenv|pickle|subprocess|introspection|callproc"
 )
 _NAMELESS_SQL = re.compile(
     r"(select|returning|distinct|[.,])\s*\*|\b(call|perform|select)\s+(?!count|setval)[\w.\"]+\s*\("
@@ -33,7 +33,7 @@ _NAMELESS_SQL = re.compile(
     re.IGNORECASE,
 )
 _MOVES_NO_DATA = re.compile(
-    r"\s*(drop|comment|create\s+(unique\s+|or\s+replace\s+)?(index|view)"
+    r"\s*(drop\s+\w+|comment\s+on|create\s+(unique\s+|or\s+replace\s+)?(index|view)"
     r"|alter\s+table(?!.*\busing\b))\b",
     re.IGNORECASE | re.DOTALL,
 )
@@ -133,7 +133,8 @@ class Code:
                 self._use(step.argval)
             elif step.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
                 self._search(variables.get(step.argval))
-            elif step.argval in ("values", "values_list"):  # without names, they return all fields
+            elif step.opcode in dis.hasname and step.argval in ("values", "values_list"):
+                # Without the names of fields, these methods return all of them.
                 is_named = following.opname == "LOAD_CONST" and isinstance(following.argval, str)
                 self._is_obscure |= not is_named
 

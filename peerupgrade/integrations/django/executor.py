@@ -102,10 +102,13 @@ class Executor(MigrationExecutor):
 
 def _refusal(findings: list[Finding], erased: list[Postponed]) -> str:
     names = dict.fromkeys(str(one.migration) for one in findings)
+    lines = []
+    for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):
+        lines += [*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}"]
     return "\n".join(
         [
             "These operations would break the release that is running. Nothing was changed.",
-            *dict.fromkeys(f"  {one}\n    {one.hazard.remedy}" for one in findings),
+            *lines,
             "To run them as plain `migrate` would, and accept errors in the old release,",
             "add this to your settings:",
             "  from syzygy import Stage",

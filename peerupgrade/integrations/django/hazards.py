@@ -90,7 +90,9 @@ class OldRelease:
     def _of_known_column(
         self, operation: Any, place: Place, old: Any, new: Any
     ) -> Iterator[Hazard]:
-        replace = "Add a field with another name, copy the data, and remove the old field later."
+        replace = (
+            "Add a field with another name, and move the data; see `peerupgrade guide django`."
+        )
         if family(old, self.connection) != family(new, self.connection):
             yield Hazard(f"The old release expects another type in {place}.", replace)
         elif _target(new) not in ("", _target(old)) and isinstance(
@@ -133,8 +135,8 @@ def copied(place: Place, migration: Any) -> Hazard:
     return Hazard(
         f"The code in {migration} may copy {place}. What the old release writes there after the"
         " copy would be lost.",
-        "Remove it in a later release. If its data moves, write to both places until then; see"
-        ' "Move data" in `peerupgrade guide django`.',
+        'Follow "Move data" in `peerupgrade guide django`. Only if that code copies none of this'
+        " data is it enough to deploy the removal in a later release.",
     )
 
 

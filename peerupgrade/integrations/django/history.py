@@ -77,7 +77,8 @@ class History(MigrationLoader):
         for operation, app in reversed(steps):
             own = {one for one in subjects(operation, app) if one.part}
             self._added_after[id(operation)] = own & added
-            if own & changed:
+            # The target of a relation may change, too.
+            if own & changed or getattr(getattr(operation, "field", None), "is_relation", False):
                 self._changed_after.add(id(operation))
             changed |= own
             for one in attributes_added(operation, app):  # a child shares its parent's names

@@ -25,7 +25,8 @@ def clear_orphans(connection: Any, reverted: Sequence[Postponed], state: Any) ->
         CommandError: A row that the new release uses has no value for a required relation.
     """
     deleted = {one.model for one in reverted if isinstance(one.operation, migrations.DeleteModel)}
-    statements, required = [], []
+    statements: list[str] = []
+    required = []
     for one in reverted:
         for name, original in one.loosened.items():
             model = state.apps.get_model(*one.model)

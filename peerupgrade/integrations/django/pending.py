@@ -7,7 +7,7 @@ event loop, so call these functions through `in_database_thread`.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -95,16 +95,17 @@ def post_deploy_migrations(database: str) -> list[Migration]:
     ]
 
 
-def removed_but_mapped(database: str) -> list[str]:
+def removed_but_mapped() -> list[str]:
     """Return what the migrations remove but this process uses. The database is not asked."""
-    graph, state, removed = MigrationLoader(None).graph, ProjectState(), set()
+    loader, removed = MigrationLoader(None), set()
+    graph, state = loader.graph, ProjectState(real_apps=loader.unmigrated_apps)
     for key in dict.fromkeys(
         key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf)
     ):
         for operation in graph.nodes[key].operations:
             removed |= freed_by(operation, key[0], state)
             operation.state_forwards(key[0], state)
-    removed &= _mapped_places(connections[database]).keys()
+    removed &= _mapped_places(apps.get_models(include_auto_created=True)).keys()
     for model in state.models.values() if removed else ():
         if model.options.get("managed", True):  # a later migration may have used the name again
             removed -= {Place(table_of(model)), *(place_of(model, name) for name in model.fields)}
@@ -143,7 +144,9 @@ def read_pending(database: str) -> list[Migration]:
 def _partly_applied(history: History) -> Iterator[Migration]:
     if not (waiting := history.waiting()):
         return
-    state, mapped = history.state(), _mapped_places(history.connection)
+    unmanaged = (model for model in apps.get_models() if not model._meta.managed)
+    mapped = _mapped_places((*unmanaged, *stored_models(apps, history.connection)))
+    state = history.state()
     keys = list(dict.fromkeys(one.key for one in waiting))
     for key in keys:
         own = [one for one in waiting if one.key == key]
@@ -164,10 +167,9 @@ def _partly_applied(history: History) -> Iterator[Migration]:
         )
 
 
-def _mapped_places(connection: Any) -> dict[Place, str]:
+def _mapped_places(models: Iterable[Any]) -> dict[Place, str]:
     found = {}
-    unmanaged = (model for model in apps.get_models() if not model._meta.managed)
-    for model in (*unmanaged, *stored_models(apps, connection)):
+    for model in models:
         meta = model._meta
         found[Place(meta.db_table)] = meta.label
         found |= {Place(meta.db_table, one.column): str(one) for one in meta.local_concrete_fields}

@@ -48,6 +48,10 @@ from peerupgrade.integrations.django.postponed import Postponed, can_abandon
 from peerupgrade.integrations.django.schema import Place, Schema, place_of, schema_of, table_of
 
 _TABLE_RENAMES = (migrations.RenameModel, migrations.AlterModelTable)
+_UNEXAMINED = Hazard(
+    "Its effect on the old release was not examined. It misses the rows that the old release writes"
+    " afterwards, unless its migration has `stage = Stage.POST_DEPLOY`."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +199,9 @@ class _Rehearsal:
             if not (harm := self._lost_writes(one) or self._rejected_writes(one)):
                 return None
         hazards = self._step(one.migration, one.operation, None)
-        return [harm] if harm else [Hazard(hazard.text) for hazard in hazards]
+        if harm and not accepts_errors(one.migration, one.operation):
+            return [harm]
+        return [Hazard(hazard.text) for hazard in hazards]
 
     def _lost_writes(self, removal: Postponed) -> Hazard | None:
         model, operation = self._state.models[removal.model], removal.operation
@@ -354,7 +360,7 @@ class _Rehearsal:
             if needed:
                 raise _NeedError(self._history, migration, operation, needed)
             if is_opaque(operation) and self._may_touch_old_tables(migration):
-                hazards.append(Hazard("Its effect on the old release was not examined."))
+                hazards.append(_UNEXAMINED)
         if postponed:
             if postponed.is_not_null and not can_fill(operation.field):
                 hazards.append(Hazard("It has no default, so it will fail while any row has NULL."))

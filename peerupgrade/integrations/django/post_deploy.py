@@ -82,7 +82,7 @@ class PostDeploy:
             internals_of(self._node).process.lifetime.registered()
 
     def _read(self) -> tuple[list[Migration], list[str]]:
-        return post_deploy_migrations(self._alias), removed_but_mapped(self._alias)
+        return post_deploy_migrations(self._alias), removed_but_mapped()
 
     def _add(self, migrations: Sequence[Migration], still_used: Sequence[str]) -> None:
         for release in set(filter(None, map(self._release, migrations))):

@@ -25,9 +25,9 @@ def restrictions(connection: Any, place: Place, default: str | None) -> Iterator
         if sql.startswith("CREATE UNIQUE"):
             # A partial index with this condition leaves the rows with NULL out.
             rules = [(kind, name, re.sub(r"(?i) IS NOT NULL$", "", sql.partition("(")[2]))]
-        for *title, rule in rules if table == place.table else ():
+        for rule_kind, rule_name, rule in rules if table == place.table else ():
             if _mentions(rule, place.column) and (default or _NOTICES_NULL.search(rule)):
-                yield Dependent(*title)
+                yield Dependent(rule_kind, rule_name)
 
 
 def views(connection: Any, place: Place) -> Iterator[str]:
