@@ -22,10 +22,8 @@ _MIGRATION = re.compile(
     re.IGNORECASE,
 )
 # Importers and the like live in folders of the same names, so a file needs a sign of its own.
-_NUMBERED = re.compile(r"(^|/)(\d+([_./-]|$)|V\d[\d._]*__|[a-z_]*\d{3})", re.IGNORECASE)
-_USES_DATABASE = re.compile(
-    r"sql|exec|query|table|column|schema|model|database|migrat|\b(db|tx|conn|session|up)",
-    re.IGNORECASE,
+_NUMBERED = re.compile(
+    r"(^|/)(\d+([_./-]|$)|V\d[\d._]*__|[mv]?_?\d{3}|[a-z_]*(0\d\d|\d{8}))", re.IGNORECASE
 )
 _DEFINES_MIGRATION = re.compile(
     r"\b(down_revision|MigrationInterface|databaseChangeLog|yoyo)\b|\bclass Migration\(.*Migration"
@@ -66,10 +64,8 @@ def is_migration(name: str, file: Path) -> bool:
     is_of_alembic = file.match("versions/[!_]*.py") and (file.parents[1] / "env.py").exists()
     if is_of_alembic or not (found := _MIGRATION.fullmatch(name)):
         return is_of_alembic
-    is_numbered, text = _NUMBERED.search(found["inner"]), code_in(file)
-    if file.suffix.lower() == ".sql":
-        return bool(is_numbered or _WRITES.search(text))
-    return bool(_DEFINES_MIGRATION.search(text) or (is_numbered and _USES_DATABASE.search(text)))
+    sign = _WRITES if file.suffix.lower() == ".sql" else _DEFINES_MIGRATION
+    return bool(_NUMBERED.search(found["inner"]) or sign.search(code_in(file)))
 
 
 def code_in(file: Path) -> str:

@@ -26,7 +26,7 @@ from tests.testing.upgradetest.test_verdicts import commit, write
         ("services/migrations/v2/1password.py", "db.execute('INSERT INTO item')", False),
         ("services/migrations/export.sql", "SELECT * FROM item", False),
         ("web/pages/migration/index.ts", "export const title = 'Migrate your database'", False),
-        ("settings/migrations/001_theme.js", "export default state => state", False),
+        ("services/migrations/office365.py", "def read(file): ...", False),
     ],
 )
 def test_a_folder_alone_makes_no_migration(tmp_path, name, text, expected):

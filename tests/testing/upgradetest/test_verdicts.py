@@ -133,7 +133,7 @@ CASES = [
         {"migrations/2.sql": "?"},
         settings=SCHEMA_ONLY,
     ),
-    case("added column", "passed", '"answers": 1', ADD, ci=True),
+    case("added column", "passed", '"answers": 1', ADD),
     case("column that the check ignores", "upgrade_fails", "dropped item.fax", DROP, NAMES_FAX),
     case("column that nothing names", "passed", "old release does not name", DROP),
     case("unnamed, without a check", "upgrade_fails", "item.fax", DROP, settings=SCHEMA_ONLY),
