@@ -91,7 +91,7 @@ def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
 async def start_bare(crowd: Crowd) -> None:
     """Start one minimal comparison node for each real node, in the same worker processes.
 
-    These "bare" nodes switch versions without any safety checks, so their time is a lower bound.
+    These "bare" nodes switch versions without any safety checks, but in four round trips.
     """
     cluster, nodes = crowd.place.new_cluster(), len(crowd.names)
     await asyncio.gather(
@@ -110,11 +110,7 @@ async def start_bare(crowd: Crowd) -> None:
 
 
 async def bare_raise(crowd: Crowd) -> float:
-    """Switch the minimal comparison nodes once; return the seconds until the last has done so.
-
-    These nodes change version without any safety checks, so the result is a lower bound for the
-    time that real nodes take.
-    """
+    """Switch the minimal comparison nodes once; return the seconds until the last has done so."""
     began_s = await crowd.workers[0].ask("raise_bare")
     await asyncio.sleep(crowd.quiet_s)
     return float(max(at for share in await crowd.ask("switched_bare") for at in share) - began_s)

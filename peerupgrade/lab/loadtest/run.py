@@ -32,8 +32,7 @@ class LoadTestResult:
         nodes, processes: The number of nodes, and of the processes that ran them.
         formed_s: The time until all nodes had joined the new cluster and were serving.
         raise_ms: The time from the last node's upgrade until the last node had switched.
-        limit_ms: The same time for minimal nodes that switch without any safety checks, as a lower
-            bound.
+        limit_ms: The same time for minimal nodes that switch without any safety checks.
         stages_ms: The median time of each stage of a switch, by the name of the stage.
         busy_share: How busy the CPUs of this machine were with the nodes, from 0 to 1.
         store_busy_share: How busy one CPU was with the store, from 0 to 1.

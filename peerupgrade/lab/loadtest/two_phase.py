@@ -1,4 +1,4 @@
-"""A minimal two-phase switch of version, whose time is the lower bound for a load test.
+"""A minimal two-phase switch of version, with which a load test compares its nodes.
 
 Theory of operation: each of the minimal ("bare") nodes has only a Redis connection and a file. When
 the last node reports its upgrade, a coordinator publishes the coming version, which every node
@@ -57,7 +57,7 @@ class _BareNode:
 class BareNodes:
     """The minimal comparison nodes of one load test process, which switch without any checks.
 
-    A load test times their switch of version as a lower bound for that of real nodes.
+    A load test times their switch of version for comparison with that of real nodes.
 
     Args:
         store, cluster: The URL of the store, and the name under which their keys are kept.
