@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any, NamedTuple
 
-_UNKNOWN = "_unknown_"  # stands for a value that only running the revision would tell
+UNKNOWN = "_unknown_"  # stands for a value that only running the revision would tell
 _NAME = r"(?:IF\s+(?:NOT\s+)?EXISTS\s+)?(?:ONLY\s+)?([\w.]+)"
 _KIND = (
     r"(?:TABLE|(?:MATERIALIZED\s+)?VIEW|INDEX(?:\s+CONCURRENTLY)?|TRIGGER|FUNCTION|TYPE|SEQUENCE)"
@@ -67,6 +67,7 @@ class Footprint:
         renamed: What is removed only in that it gets another name.
         released: The columns that it passes to `remove_column`.
         words: The words in the strings of the revision, in lower case.
+        declared_words: Those in its classes and assignments outside of functions, such as models.
         sql_words: Those in the statements that it executes itself.
         statements: Its SQL, in lower case and without texts, quotes and comments.
         calls: The names of the functions and methods that it calls.
@@ -82,6 +83,7 @@ class Footprint:
     renamed: set[Name] = field(default_factory=set)
     released: set[Name] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
+    declared_words: set[str] = field(default_factory=set)
     sql_words: set[str] = field(default_factory=set)
     statements: set[str] = field(default_factory=set)
     calls: set[str] = field(default_factory=set)
@@ -124,6 +126,8 @@ class _Reader:
         self.footprint = found = Footprint()
         self._values: dict[str, Any] = {}
         for statement in tree.body:
+            if isinstance(statement, ast.ClassDef | ast.Assign | ast.AnnAssign):
+                found.declared_words |= _words(" ".join(self._strings(statement)))
             match statement:
                 case ast.Assign([target], value) | ast.AnnAssign(target, value=ast.expr() as value):
                     self._bind(target, self._value(value))
@@ -143,9 +147,9 @@ class _Reader:
             self._visit(upgrade)
         if "globals" in found.variables:  # Alembic's template `multidb` calls its functions so
             self._read_breaking(name for name in self._functions if name.startswith("upgrade_"))
-        found.released = {name for name in found.released if _UNKNOWN not in str(name)}
+        found.released = {name for name in found.released if UNKNOWN not in str(name)}
         for names in (found.removed, found.added, found.altered):
-            unknown = {name for name in names if _UNKNOWN in str(name)}
+            unknown = {name for name in names if UNKNOWN in str(name)}
             found.is_complete &= not unknown
             names.difference_update(unknown)
 
@@ -161,8 +165,8 @@ class _Reader:
             case ast.Constant(value):
                 return value
             case ast.Name(name):
-                known = self._values.get(name, _UNKNOWN)
-                return known if isinstance(known, str | list | tuple | None) else _UNKNOWN
+                known = self._values.get(name, UNKNOWN)
+                return known if isinstance(known, str | list | tuple | None) else UNKNOWN
             case ast.List(items) | ast.Tuple(items):
                 return [self._value(item) for item in items]
             case ast.JoinedStr(parts):
@@ -171,7 +175,7 @@ class _Reader:
                 return self._value(inner)
             case ast.Call(args=[first, *_]) if _called(node) in ("text", "DDL", "Column", "f"):
                 return self._value(first)
-        return _UNKNOWN
+        return UNKNOWN
 
     def _bind(self, target: ast.AST | None, value: object) -> None:
         if isinstance(target, ast.Name):
@@ -179,7 +183,7 @@ class _Reader:
         elif isinstance(target, ast.Tuple):
             values = iter(value if isinstance(value, list | tuple) else ())
             for item in target.elts:
-                self._bind(item, next(values, _UNKNOWN))
+                self._bind(item, next(values, UNKNOWN))
 
     def _visit(self, node: ast.AST) -> None:
         match node:
@@ -216,7 +220,7 @@ class _Reader:
             self._visit(child)
 
     def _loop(self, target: ast.AST, values: object, body: list[ast.stmt]) -> None:
-        for value in values if isinstance(values, list | tuple) and values else [_UNKNOWN]:
+        for value in values if isinstance(values, list | tuple) and values else [UNKNOWN]:
             self._bind(target, value)
             for statement in body:
                 self._visit(statement)
@@ -233,7 +237,7 @@ class _Reader:
         function = self._functions.pop(name)  # so that a recursion ends
         outer, names = self._values, [one.arg for one in function.args.args]
         given = {} if call is None else self._arguments(call, *names)
-        self._values = outer | dict.fromkeys(names, _UNKNOWN) | given
+        self._values = outer | dict.fromkeys(names, UNKNOWN) | given
         self._visit(function)
         self._values, self._functions[name] = outer, function
 
@@ -266,11 +270,11 @@ class _Reader:
         if is_own:
             self._enter(called, call)
         elif called in ("execute", "exec_driver_sql"):
-            self._sql(str(self._arguments(call, "sqltext").get("sqltext", _UNKNOWN)))
+            self._sql(str(self._arguments(call, "sqltext").get("sqltext", UNKNOWN)))
         elif named := _NAMED.fullmatch(called):
             given = self._arguments(call, "name")
             name = given.get("name") or given.get("index_name") or given.get("constraint_name")
-            (found.added if named[1] == "create" else found.removed).add(Name.of(name or _UNKNOWN))
+            (found.added if named[1] == "create" else found.removed).add(Name.of(name or UNKNOWN))
         else:
             found.commits |= called == "autocommit_block"
             found.uses_helpers |= self._is_ours and called in ("replace_column", "remove_column")
@@ -295,7 +299,7 @@ class _Reader:
     def _strings(self, node: ast.AST) -> Iterator[str]:
         """Yield the known pieces of a text, also if `+` or `format` puts them together."""
         if isinstance(node, ast.Constant | ast.Name | ast.JoinedStr):
-            if isinstance(value := self._value(node), str) and value != _UNKNOWN:
+            if isinstance(value := self._value(node), str) and value != UNKNOWN:
                 yield value
         else:
             for child in ast.iter_child_nodes(node):
@@ -303,9 +307,9 @@ class _Reader:
 
     def _operation(self, called: str, given: dict[str, Any]) -> None:
         found, schema = self.footprint, given.get("schema")
-        first = given.get("table_name") or given.get("old_table_name", _UNKNOWN)
+        first = given.get("table_name") or given.get("old_table_name", UNKNOWN)
         second = given.get("column_name") or given.get("column") or given.get("new_table_name")
-        table, column = Name.of(first, "", schema), Name.of(first, second or _UNKNOWN, schema)
+        table, column = Name.of(first, "", schema), Name.of(first, second or UNKNOWN, schema)
         match called:
             case "create_table":
                 found.added.add(table)
@@ -335,7 +339,7 @@ class _Reader:
 
     def _sql(self, sql: str) -> None:
         found = self.footprint
-        found.is_complete &= sql != _UNKNOWN
+        found.is_complete &= sql != UNKNOWN
         sql = _code(sql)
         found.sql_words |= _words(sql)
         for first, others in _DROP.findall(sql):

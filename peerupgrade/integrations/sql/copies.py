@@ -15,8 +15,9 @@ from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING
 
-from peerupgrade.base.reading.footprint import Footprint, Name
+from peerupgrade.base.reading.footprint import UNKNOWN, Footprint, Name
 from peerupgrade.errors import ConfigError
+from peerupgrade.integrations.sql.alerts import alert
 from peerupgrade.integrations.sql.columns.statements import has_word
 from peerupgrade.integrations.sql.columns.waivers import Waivers, waiver
 from peerupgrade.integrations.sql.labels import CONTRACT, footprint_of, label
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 _DEFINITION = re.compile(r"\s*(alter|drop|grant|revoke|comment|create(?!( \w+)? table))\b")
 _WRITE = re.compile(r"\b(update\b.*\bset|into|create\b.*\btable\b.*\bas \(?(select|table|with))\b")
 _WRITING_CALLS = {"update", "insert", "bulk_insert", "add", "add_all", "merge", "flush", "commit"}
+_TRIGGER = re.compile(r"\bcreate (?:\w+ )*?trigger .*?\bon (?:\w+\.)?(\w+)")
 _TARGET = re.compile(r"\binto [\w.]+ ?(\((?!select)[^)]*\))?")
 _ASSIGNED = re.compile(r"(?:\bset |, ?)(\w+) ?=(?![^(]*\))")
 _ALL_COLUMNS = re.compile(r"(select |returning |, ?|\.)\*|\b(as|^ *) table\b")
@@ -45,7 +47,13 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
             if (one in pending or label(one)[0] == release) and label(one)[1] != CONTRACT
         }
         for name in sorted(names):
-            is_synced = any(one.has_trigger and one.mentions(name) for one in deploy.values())
+            if phase == CONTRACT and _overwrites(own, name):
+                alert(
+                    "Revision %s copies %s only when the new release has run for a while, so it may"
+                    " overwrite newer values. Use replace_column, or a trigger and a backfill.",
+                    *(script.revision, name),
+                )
+            is_synced = any(_syncs(one, name) for one in deploy.values())
             copier = next((key for key, one in deploy.items() if _copies(one, name)), None)
             if copier and not is_synced and not Waivers.of(script).may_lose(name):
                 raise ConfigError(
@@ -57,6 +65,17 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
                 )
 
 
+def _syncs(revision: Footprint, name: Name) -> bool:
+    """Return True if the revision has a trigger that may pass on later writes to `name`."""
+    tables = {table for one in revision.statements for table in _TRIGGER.findall(one)}
+    is_elsewhere = tables and tables.isdisjoint((name.table.rpartition(".")[2], UNKNOWN))
+    return revision.has_trigger and revision.mentions(name) and not is_elsewhere
+
+
+def _overwrites(revision: Footprint, name: Name) -> bool:
+    return "update" in revision.sql_words | revision.calls and _copies(revision, name)
+
+
 def _copies(revision: Footprint, name: Name) -> bool:
     statements = [one for one in revision.statements if not _DEFINITION.match(one)]
     if not (any(map(_WRITE.search, statements)) or revision.calls & _WRITING_CALLS):
@@ -65,7 +84,8 @@ def _copies(revision: Footprint, name: Name) -> bool:
         is_read = name.column in revision.attributes
     else:
         is_read = bool(revision.calls & {"select", "query"})
-    is_read_in_python = is_read and revision.mentions(Name(name.table))
+    table = name.table.rpartition(".")[2]
+    is_read_in_python = is_read and table in revision.words | revision.declared_words
     return is_read_in_python or any(_reads(statement, name) for statement in statements)
 
 
@@ -80,4 +100,7 @@ def _reads(statement: str, name: Name) -> bool:
     if not name.column:  # it may also be a function or a type, which holds no values
         source = rf"(\b(from|join|table|using) |, ?)(\w+\.)?{re.escape(table)}(?![\w(])"
         return bool(re.search(source, sources))
+    # A column of another table may have the same name, as in "role.name".
+    own = {table, *re.findall(rf"\b{re.escape(table)}(?: as)? (\w+)", sources)}
+    sources = re.sub(r"(\w+)\.\w+\b(?!\.)", lambda one: one[0] if one[1] in own else "", sources)
     return has_word(sources, name.column) or bool(_ALL_COLUMNS.search(sources))

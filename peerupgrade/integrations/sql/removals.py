@@ -55,9 +55,16 @@ def mark(connection: sa.Connection, script: Script) -> None:
     """Note what a contraction may take along, and warn of what its wait can break."""
     ask, removals = asking(connection), list(_removals(connection, script))
     for name, table, column, _ in removals:
-        present = "\n".join(map(str, catalog.dependents(ask, table, column)))
+        dependents = catalog.dependents(ask, table, column)
+        present = "\n".join(map(str, dependents))
         ledger.write(connection, Note.DEPENDENTS, script.revision, present, str(name))
         replicas.warn(connection, table, name)
+        for key in (one for one in dependents if one.is_foreign_key):
+            alert(
+                "The foreign key %s stays until %s is dropped. Meanwhile it may refuse a DELETE of"
+                " the new release, or cascade it. If that matters, drop the key in an expansion.",
+                *(key.name, name),
+            )
     for table in sorted({one.table for one in removals if one.column}):
         omitted = [one.column for one in removals if one.table == table]
         for rule in briefly(connection, partial(catalog.restrictions, ask, table, omitted)):

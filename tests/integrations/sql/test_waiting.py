@@ -39,6 +39,10 @@ def paste_waiver(project, text):
         ("INSERT INTO account (id, euros) VALUES (2, 2)", False),
         ("INSERT INTO other SELECT count(*) FROM account", False),
         ("SELECT euros FROM account", False),
+        ("UPDATE account SET fax = (SELECT o.euros FROM other o)", False),
+        ("INSERT INTO other SELECT other.euros FROM account, other", False),
+        ("INSERT INTO other SELECT a.euros FROM other, account AS a", True),
+        ("INSERT INTO other SELECT account.euros FROM account", True),
     ],
 )
 def test_a_column_that_the_deploy_copies_is_not_left_to_the_old_release(project, line, is_copy):
@@ -52,6 +56,41 @@ def test_a_column_that_the_deploy_copies_is_not_left_to_the_old_release(project,
         project.change(line, REMOVE)
     project.finish()
     assert project.columns() == {"fax"}
+
+
+def test_a_copy_is_found_if_its_table_is_declared_at_the_top(project):
+    project.begin()
+    project.add("copy", "op.execute(t.update().values(fax=t.c.euros))", expand="cents")
+    project.append(TABLE)
+    project.add("drop", "op.drop_column('account', 'euros')", contract="cents")
+    with pytest.raises(CommandError, match=r"copies account\.euros"):
+        project.upgrade()
+
+
+def test_a_trigger_on_another_table_does_not_excuse_a_copy(project):
+    project.begin("integer", "CREATE TABLE other (euros integer)")
+    trigger = "CREATE TRIGGER touch AFTER UPDATE ON other BEGIN SELECT 1; END"
+    with pytest.raises(CommandError, match=r"copies account\.euros"):
+        project.change(trigger, "INSERT INTO other SELECT euros FROM account", REMOVE)
+
+
+@pytest.mark.parametrize(
+    "copy", ["UPDATE account SET fax = euros", "CREATE TABLE kept AS SELECT euros FROM account"]
+)
+def test_a_contraction_that_may_overwrite_newer_values_is_named(project, copy, caplog):
+    project.begin()
+    project.add("drop", copy, "op.drop_column('account', 'euros')", contract="cents")
+    project.upgrade()
+    assert ("may overwrite" in caplog.text) == copy.startswith("UPDATE")
+
+
+@postgresql
+@pytest.mark.parametrize("drop", ["DROP TABLE child", "ALTER TABLE child DROP parent"])
+def test_a_foreign_key_that_waits_with_a_contraction_is_named(project, drop, caplog):
+    project.begin("integer", "CREATE TABLE child (parent integer REFERENCES account)")
+    project.add("drop", drop, contract="cents")
+    project.upgrade()
+    assert "foreign key child_parent_fkey stays" in caplog.text
 
 
 @pytest.mark.parametrize("way_out", ["new database", "trigger", None])
