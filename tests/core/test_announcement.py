@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.core.explain.raise_timeline import RaiseWatch
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
@@ -251,3 +252,13 @@ def test_who_watches_the_cluster_sees_it_too():
     following.read(0.0, snapshot(RAISING, member("a", "2.0", acknowledged_revision=5)))
     following.receive(FloorAcknowledged("a", 1, *FLOOR))
     assert following.snapshot.members["a"].acknowledged_revision == RAISING.floor_revision
+
+
+def test_the_timeline_shows_no_acknowledgement_after_the_raise():
+    watch, raised = RaiseWatch(), replace(RAISING, acting=V("2.0"), raised_revision=20)
+    watch.record_changed(1.0, RAISING)
+    watch.record_changed(1.1, raised)
+    watch.floor_acknowledged(1.2, "a", RAISING.floor_revision)
+    watch.member_changed(1.3, member("a", "2.0", operating=V("2.0")))
+    timeline = watch.record_changed(1.4, replace(raised, settled_revision=20))
+    assert timeline.acknowledged_ms == (timeline.raised_ms,) == (100.0,)

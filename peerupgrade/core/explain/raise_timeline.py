@@ -94,7 +94,8 @@ class RaiseWatch:
         it is not older than the record that announced the rise.
         """
         if self._floor is not None and revision >= self._floor.floor_revision:
-            self._acknowledged_s.setdefault(name, now_s)
+            # If the raise was sent ahead, the master hears of it before the last acknowledgement.
+            self._acknowledged_s.setdefault(name, self._raised_s or now_s)
 
     def member_changed(self, now_s: float, member: Member) -> None:
         """Note when a member has acknowledged the coming acting version, or has switched to it."""
