@@ -11,7 +11,7 @@ from peerupgrade.lab.loadtest.raises import STAGES, RaiseStage
 from peerupgrade.lab.loadtest.run import LoadTestResult
 
 _BUSY = 0.7
-_ROUND_TRIPS = 3  # of a raise, at least: the last report, the coming version, its acknowledgement
+_ROUND_TRIPS = 4  # of a raise with its confirmation, or of one that the master cannot send ahead
 _WIDTH, _LEFT, _BAR, _ROW = 880, 330, 470, 28
 _NODES_COLOUR, _STORE_COLOUR, _TEXT_COLOUR = "#1f6f8b", "#d9730d", "#222"
 _AFTER_COLOUR = "#a6a6a6"
