@@ -14,6 +14,8 @@ import os
 import signal
 import sys
 
+from msgspec.structs import replace
+
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.core.messages.requests import Commit
@@ -32,6 +34,8 @@ class Death:
         call = RedisStore.call
 
         async def watched(store, request):
+            if self.step == "raised" and isinstance(request, Commit):
+                request = replace(request, raise_ahead=None)  # so that the master commits it
             fatal = isinstance(request, Commit) and request.kind == self.step
             if fatal and self.when == "before":
                 os.kill(os.getpid(), signal.SIGKILL)
