@@ -50,7 +50,13 @@ from peerupgrade.runtime.life.stop_at_end import StopAtEnd
 from peerupgrade.runtime.life.too_late import report_missed_format, report_missed_hook
 from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
 from peerupgrade.runtime.operators.serving import Listening, serve
-from peerupgrade.runtime.program.gate_state import NOT_STARTED, STOPPING, GateState, gate_state_of
+from peerupgrade.runtime.program.gate_state import (
+    NOT_STARTED,
+    STOPPING,
+    GateState,
+    basis_of,
+    gate_state_of,
+)
 from peerupgrade.runtime.program.guards import (
     Guards,
 )
@@ -102,6 +108,7 @@ class Lifetime:
         self._children: Children | None = None
         self._reaper: Reaper | None = None
         self._links: Sequence[RedisLink] = ()
+        self._basis: tuple[object, ...] = ()  # of the gate state that was last published
         self._first_record: ClusterRecord | None = None  # of a cluster that has formed
         self._is_awaited = self._notifies = False
         self._databases_prepared = 0
@@ -388,7 +395,11 @@ class Lifetime:
         membership = connected.core.membership
         if connected.driver.failure is not None:  # mutant: dead driver
             self._advance(Trigger.DRIVER_FAILED)
-        self._publish(connected)
+        is_plain = self.state is State.RUNNING and not self._declared.startup.holds_back
+        basis = basis_of(membership) if is_plain else ()
+        if not basis or basis != self._basis:
+            self._basis = basis
+            self._publish(connected)
         if self._first_record is None and membership.record and membership.record.acting:
             self._first_record = membership.record
         for event in emitted:

@@ -9,7 +9,7 @@ from math import inf
 
 from msgspec import Struct
 
-from peerupgrade.core.membership.knowledge import Membership
+from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.serving import is_returning, last_behaviour, serving_behaviour
 from peerupgrade.core.model.versions import Behaviour
 
@@ -69,3 +69,15 @@ def gate_state_of(membership: Membership) -> GateState:
         lease_until_s=lease.deadline_s if has_lease else inf,
         returns_until_s=lease.returns_until_s if is_returning(membership, -inf) else -inf,
     )
+
+
+def basis_of(membership: Membership) -> tuple[object, ...]:
+    """Return the few values from which the gate state follows; () if it depends on more.
+
+    Most inputs of an operating node change none of them, so the state need not be built again.
+    """
+    record, config, switch = membership.newest_record, membership.config, membership.switch
+    if membership.state is not NodeState.OPERATING or config.ephemeral or record is None:
+        return ()
+    lease_s = config.lease_s and membership.lease.deadline_s
+    return (switch.version, switch.last, record.acting, record.probation, lease_s, config)
