@@ -620,15 +620,16 @@ class NodeCore:
         gossip tells the other nodes so.
         """
         membership, me, process = self.membership, gossip.me, self.membership.process
+        if membership.state is NodeState.STOPPED and not membership.registered:
+            return gossip.leave(now)
+        is_quiet = self._is_in_raise(now)
+        effects = gossip.set_quiet(now, is_quiet=is_quiet)
         if not membership.registered:
-            if membership.state is NodeState.STOPPED:
-                return gossip.leave(now)
             if me is None or me.announced == process.announced:
-                return []
+                return effects
             # An ephemeral node serves on without the store, so its peers still need its news.
             news = replace(self._heartbeat(me.address), operating=me.operating)
-            return gossip.update_own(now, news)
-        effects: list[Effect] = []
+            return effects + gossip.update_own(now, news)
         state = (
             membership.operating,
             membership.newest_incarnation,
@@ -636,7 +637,9 @@ class NodeCore:
             membership.member_state,
             process.announced,
         )
-        if state != self._gossiped_state and not self._can_gossip_wait(now, state):
+        told = self._gossiped_state
+        may_wait = is_quiet and state[1:] == told[1:] and state[0] and told[0]  # a mere switch
+        if state != told and not may_wait:
             self._gossiped_state = state
             effects += gossip.update_own(now, self._heartbeat(gossip.config.address))
         record = membership.record_for_gossip
@@ -645,17 +648,13 @@ class NodeCore:
             effects += gossip.record_applied(now, record, master=is_own)
         return effects
 
-    def _can_gossip_wait(self, now: float, state: tuple[object, ...]) -> bool:
-        """True if the only news is a switch of versions, which others have yet to confirm.
-
-        Every node has that news at the same moment, and passes on that of all others. This would
-        delay the confirmations, so it waits for them, though not for a slow node.
-        """
-        told, record = self._gossiped_state, self.membership.record
-        if state[1:] != told[1:] or None in (state[0], told[0]) or record is None:
+    def _is_in_raise(self, now: float) -> bool:
+        """True from the announcement of a raise until it has settled, unless that takes long."""
+        own = self.membership
+        if now >= max(own.announcement.at_s, own.switch.began_s) + _CONFIRMED_S:
             return False
-        is_recent = now < self.membership.switch.operates_since_s + _CONFIRMED_S
-        return is_recent and not record.is_settled
+        record = own.newest_record
+        return record is not None and (record.is_raising or not record.is_settled)
 
     def _heartbeat(self, address: str) -> Heartbeat:
         config = self.membership.config

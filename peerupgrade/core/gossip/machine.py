@@ -101,6 +101,7 @@ class Gossip:
     _changed_s: float = 0.0  # when the roster last changed
     _exchange_not_before_s: float = 0.0  # the earliest time for the next exchange of tables
     _is_relaying: bool = False
+    _is_quiet: bool = False
     _probes: int = 0
     _later_start: Heartbeat | None = None  # a later start of this node, as others know it
     _ping_relay: PingRelay = field(default_factory=PingRelay)
@@ -138,6 +139,15 @@ class Gossip:
             self.detector.begin(now)
             effects += self._probe_timer()
         return effects
+
+    def set_quiet(self, now: float, *, is_quiet: bool) -> list[Effect]:
+        """Pause or resume the rounds of forwarding. Pings still carry news, and records never wait.
+
+        In a raise, every node has news at the same moment, and passes on that of all others. That
+        would delay the switches and their confirmations.
+        """
+        was_quiet, self._is_quiet = self._is_quiet, is_quiet
+        return self._start_relaying(now) if was_quiet else []
 
     def move(self, now: float, address: str, loopback: str) -> None:
         """Give this node a new address, and look for the nodes of that address's network."""
@@ -373,6 +383,8 @@ class Gossip:
     def relay(self, now: float) -> list[Effect]:
         """Forward queued gossip, such as changed states of nodes, to a few random nodes."""
         self._is_relaying = False
+        if self._must_wait:
+            return []
         others = self._others
         if not others:
             self._queue = Queue()  # a node that joins later receives the whole table
@@ -604,8 +616,12 @@ class Gossip:
     def _forward(self, node_id: str) -> None:
         self._queue.add(node_id, len(self._others))
 
+    @property
+    def _must_wait(self) -> bool:
+        return self._is_quiet and not self._queue.has_record
+
     def _start_relaying(self, now: float) -> list[Effect]:
-        if self._is_relaying or not self._queue:
+        if self._is_relaying or self._must_wait or not self._queue:
             return []
         self._is_relaying = True
         return [self.timers.set(Timer.RELAY, now + self.rng.uniform(0.5, 1.0) * _RELAY_S)]

@@ -38,6 +38,11 @@ class Queue:
         """True while there is news to forward."""
         return bool(self._copies) or self._record_copies > 0
 
+    @property
+    def has_record(self) -> bool:
+        """True while a cluster record is among the news."""
+        return self._record_copies > 0
+
     def clone(self) -> Queue:
         """Return a copy that changes independently."""
         return Queue(dict(self._copies), self._record, self._record_copies)

@@ -159,5 +159,7 @@ def test_gossip_about_a_switch_waits_for_the_confirmations_but_not_for_long(is_s
     world, (node, *_) = gossiping_world()
     assert run_until(world, lambda: str(world.store.state.record.acting) == "1.1", 1.0)
     world.machines["c"].link.requests_cut = is_slow
+    assert run_until(world, lambda: str(node.membership.operating) == "1.1", 1.0)
+    assert node.gossip.relay(0.0) == []
     assert run_until(world, lambda: node.gossip.me.operating == "1.1", 1.5)
-    assert node.membership.record.is_settled is not is_slow
+    assert node.membership.newest_record.is_settled is not is_slow
