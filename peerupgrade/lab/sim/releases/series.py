@@ -199,6 +199,10 @@ class Series(Fleet):
             self._ledger.may_spread, is_calm = True, False
             self._wait(3.0)
             world.command(ResumeRollout(OPERATOR))
+        if flaw is Flaw.BREAKS_OLD and self._all_serve(release):
+            # It works everywhere, so a rollback would rightly pause at its first victim.
+            world.command(ResumeRollout(OPERATOR))
+            return
         goes_back = flaw.harms_others or self._chance(0.4)
         if not (goes_back and world.command(AbortRollout(OPERATOR, rollback=True))):
             self._note_rejection(release)
