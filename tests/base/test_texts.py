@@ -62,6 +62,7 @@ OWN_FILES = {
     "agent/upgrading/slot_drain.py": "the version in the package",
     "runtime/program/install_endings.py": "the endings that it has written",
     "testing/upgradetest/source.py": "searches the bytes of a release for a name",
+    "testing/upgradetest/differences.py": "searches the code of a release for SQL",
     "testing/upgradetest/site.py": "opens stand-ins for databases, which are no files",
 }
 PLACES = (
