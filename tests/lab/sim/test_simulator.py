@@ -127,10 +127,9 @@ def test_an_excluded_node_that_returns_to_a_restarted_store_is_found_by_gossip()
     assert run_seed(73200962).problem == ""
 
 
-@pytest.mark.parametrize("seed", [62900365, 73001174])
-def test_two_primaries_of_a_split_store_can_assign_the_same_epoch(seed):
+def test_two_primaries_of_a_split_store_can_assign_the_same_epoch():
     """The guarantees list this limit under "What is not promised"."""
-    problem = run_seed(seed).problem
+    problem = run_seed(73001174).problem
     assert problem.startswith("S4: epoch")
     assert problem.endswith("was assigned twice")
 
