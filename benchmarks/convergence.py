@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 ABOUT = "raise: from the upgrade of the last node to the last callback, with limits and peers"
-LASTS = "about 3 min"
+LASTS = "about 2 min"
 TAKES = ("nodes", "trials", "processes", "store")
 _NODES = (5, 100, 1_000)
 _GOSSIP_MAX, _BOTH_WAYS = 300, 100

@@ -27,7 +27,7 @@ from peerupgrade.lab.loadtest.processes import workers
 from peerupgrade.lab.loadtest.store import StorePlace, store_place
 
 ABOUT = "a rollout whose steps do nothing: time, load and growth, and Ansible for ten nodes"
-LASTS = "about 6 min"
+LASTS = "about 4 min"
 TAKES = ("nodes", "trials")
 _NODES = (200, 2_000)
 GOALS = (
@@ -36,8 +36,8 @@ GOALS = (
     Goal("slow_2000_masters_lost", at_most=0.0),
     Goal("growth_of_time_per_node", at_most=2.0),
     Goal("growth_of_master_cpu_per_node", at_most=2.0),
-    Goal("growth_of_bytes_per_node", at_most=12.0),
-    Goal("growth_of_slow_bytes_per_node", at_most=12.0),
+    Goal("growth_of_bytes_per_node", at_most=6.0),
+    Goal("growth_of_slow_bytes_per_node", at_most=6.0),
     Goal("growth_of_metrics", at_most=3.0),
     Goal("growth_of_metrics_cpu", at_most=3.0),
     Goal("one_by_one_of_ansible", at_most=0.2),
