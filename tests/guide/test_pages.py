@@ -79,7 +79,8 @@ def test_the_first_screen_of_the_readme_has_commands_that_run():
 def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
     rows = re.findall(r"(?m)^\|.* ms \|$", PAGES["README"].read_text())
     assert rows
-    assert [row for row in rows if row not in page("benchmarks")] == []
+    medians = [re.findall(r"\| (\d+) \(", row) for row in page("benchmarks").splitlines()]
+    assert [row for row in rows if re.findall(r"\| (\d+) ms", row) not in medians] == []
 
 
 def test_the_architecture_names_files_that_exist():
