@@ -41,10 +41,11 @@ def acknowledge(self, record):
         self._own.switch.operate(0.0, record.floor, 0)
     return real(self, record)
 Follower._acknowledge = acknowledge
-from peerupgrade.adapters.redis.partitions import PartitionedStore
 import asyncio
-send = PartitionedStore.send_to_master
-PartitionedStore.send_to_master = lambda *a: asyncio.get_running_loop().call_later(0.2, send, *a)
+from peerupgrade.lab.loadtest.marks import NotedStore
+# The decision comes clearly after the switch, even if n0001 is the last to acknowledge.
+send = NotedStore.send_to_master
+NotedStore.send_to_master = lambda *a: asyncio.get_running_loop().call_later(0.2, send, *a)
 """
 NEVER = """
 from peerupgrade.core.membership.following import Follower
