@@ -19,6 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.data.converter import Converter
+from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.gossip.machine import Gossip, GossipConfig, newer_record_in
 from peerupgrade.core.liveness.witness import Witness
@@ -27,6 +28,7 @@ from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.master_jobs import MasterJobs
 from peerupgrade.core.mastership.observers import needs_caretaker
+from peerupgrade.core.mastership.pauses import Quarantine
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Supervision
 from peerupgrade.core.membership.knowledge import Membership, NodeState
@@ -170,9 +172,14 @@ class NodeCore:
         )
         self.mastership.has_rivals = self.lock.has_rivals
         self.mastership.epoch_known = self.initial_state.epoch
-        quarantine_s = self.config.quarantine_ms / 1000
-        self.master = Master(self.timers, quarantine_s, DueHooks(self.config.steps), self.witness)
-        self.master.full_pace, self.master.observes = self.pace.full, self.config.observes
+        self.master = Master(
+            self.timers,
+            Quarantine(self.config.quarantine_ms / 1000),
+            DueHooks(self.config.steps),
+            self.witness,
+            MoveWatch(self.pace.full),
+            self.config.observes,
+        )
         self.prober = Prober(self.probing, self.membership, self.timers, self.supervision)
         self.preparation = NodePreparation(self.membership)
         self.node_upgrade = NodeUpgrade(self.membership, self.prober, self.preparation)
@@ -270,9 +277,11 @@ class NodeCore:
         # That is known only of the server that the node found at its start.
         if self.config.is_store_intact:
             is_later = self.membership.switch.has_operated
-            self.master.quarantine_s = self.config.quarantine_ms / 1000 if is_later else 0.0
+            self.master.quarantine.duration_s = (
+                self.config.quarantine_ms / 1000 if is_later else 0.0
+            )
         if view is not None and view.verification:
-            self.master.receive_verification(now, view.verification)
+            self.master.quarantine.notice(now, view.verification)
         if not (self.mastership.epoch or self.master.epoch):
             return effects
         if self._is_fenced:

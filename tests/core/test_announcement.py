@@ -146,7 +146,7 @@ def test_the_master_forgets_what_was_acknowledged_of_earlier_raises():
     master = waiting_master()
     old = FloorAcknowledged("a", 1, FLOOR[0], FLOOR[1] - 1)
     master.receive_members(1.0, [old, *(FloorAcknowledged(name, 1, *FLOOR) for name in "abc")])
-    assert old not in master.acknowledged
+    assert old not in master.known.acknowledged
 
 
 def after_its_floor(monkeypatch, meanwhile=lambda _master: None):

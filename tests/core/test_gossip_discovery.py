@@ -177,7 +177,10 @@ def test_a_probing_master_contacts_unknown_members():
     one, fired = node("a", HERE), TimerFired(Timer.PROBE, 0)
     for is_master in (False, True):
         if is_master:
-            one.master.epoch, one.master.snapshot = 1, snapshot(record(), *members(FAR).values())
+            one.master.epoch, one.master.known.snapshot = (
+                1,
+                snapshot(record(), *members(FAR).values()),
+            )
         token = one.timers.set(Timer.PROBE, 1.0).token
         effects = one.handle(1.0, replace(fired, token=token))
         assert (FAR in introduced(effects)) is is_master

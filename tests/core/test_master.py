@@ -8,6 +8,7 @@ from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.master import Master
+from peerupgrade.core.mastership.pauses import Quarantine
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged, MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import (
@@ -244,7 +245,7 @@ def test_a_fenced_master_writes_nothing():
 def test_the_quarantine_also_lasts_by_the_masters_own_clock():
     doubted = record(identity="")
     view = snapshot(doubted, member("a", verification=500), quarantine_until_ms=500)
-    master, effects = began(view, quarantine_s=5.0)
+    master, effects = began(view, quarantine=Quarantine(5.0))
     assert requested(effects) == []
     (commit,) = requested(master.decide(5.1))
     assert commit.repair

@@ -169,7 +169,7 @@ def test_a_scrape_after_a_read_of_the_store_looks_only_at_changed_members():
         before, after = halfway(size)
         master = Master(Timers())
         master.begin(0.0, before.record.epoch, "token", True)
-        master.snapshot = before
+        master.known.snapshot = before
         decide_all(before)
         scrape(before)
         (read,) = master.members_subscribed(0.0)

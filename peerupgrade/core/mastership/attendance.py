@@ -21,6 +21,7 @@ _WATCHFUL_S, _AT_REST_S = 1.0, 15.0  # between two reads
 class Attendance:
     """The master's latest roll call, and when it must read the check-ins again."""
 
+    read_due_s: float = inf  # infinite if a read would show nothing new
     _call: RollCall | None = None
     _ended_s: float | None = -inf  # None while answers are awaited
 
@@ -44,13 +45,13 @@ class Attendance:
             return False
         return now > self._ended_s + least_pause_s(snapshot)
 
-    def next_read_s(
+    def plan_read(self, now: float, snapshot: Snapshot, liveness: Liveness, read_s: float) -> None:
+        """End the roll call if it is over, and plan the read after the one at `read_s`."""
+        self.read_due_s = self._next_read_s(now, snapshot, liveness, read_s)
+
+    def _next_read_s(
         self, now: float, snapshot: Snapshot, liveness: Liveness, read_s: float
     ) -> float:
-        """End the roll call if it is over, and return when the store must be read again.
-
-        `snapshot` was read at `read_s`. The result is infinite if a read would show nothing new.
-        """
         if self._call is not None and self.is_calling:
             answers_s = self._call.next_read_s(snapshot, liveness, read_s)
             if answers_s is not None:

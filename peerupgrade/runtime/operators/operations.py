@@ -198,7 +198,7 @@ class Operations:
         master, failure = self.core.master, self.ports.bus.failure
         now_ms = self._store_now_ms()
         if master.snapshot is not None:
-            now_ms = master.store_now_ms(self.ports.clock.now_s())
+            now_ms = master.known.now_ms(self.ports.clock.now_s())
         live = failure is None
         shown = _with_record(master.snapshot, self.core.membership.newest_record)
         return self._report(shown, failure or self.driver.store_refusal, live, now_ms, now_ms)

@@ -331,7 +331,7 @@ class Checker:
             master = machine.node.master if machine.node is not None else None
             if master is None or master.epoch != record.epoch:
                 continue
-            now_ms = master.store_now_ms(world.clock_s(machine))
+            now_ms = master.known.now_ms(world.clock_s(machine))
             if before.freeze_at(now_ms - _DECIDED_WITHIN_MS) is not None:
                 self.coverage.note("S26")
                 members = store.state.members

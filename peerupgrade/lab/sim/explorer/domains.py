@@ -30,6 +30,7 @@ from peerupgrade.core.data.completion import ConversionWatch
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
+from peerupgrade.core.mastership.store_copy import StoreCopy
 from peerupgrade.core.membership.announcement import Announcement
 from peerupgrade.core.membership.calls import Calls
 from peerupgrade.core.membership.config import NodeConfig
@@ -132,7 +133,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Commit.kind, MasterHeartbeat.ttl_ms, Failed.reason, Failed.hint,
         NodeConfig.scheme, Membership.failure, Membership.contracted, Membership.uncontracted,
         Persistence.failures,
-        Master._awaited, Master._since_ms, Member.bake_ms, Admit.bake_ms,
+        Master._awaited, StoreCopy.since_ms, Member.bake_ms, Admit.bake_ms,
         NodeConfig.bake_ms, NodeConfig.linger_ms, Member.ephemeral, Admit.ephemeral,
     ),
     # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
@@ -195,14 +196,11 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Mastership.claim_round, Mastership._names_none_until_s, Master.successor,
         LockReleased.successor,
         Mastership._started_s, Mastership._votes, Mastership.members, Mastership._stays_until_s,
-        Master.timers, Master.quarantine_s, Master.witness, Master._read_at_s,
-        Master.attendance, Master._read_due_s, NodeConfig.check_in_s, Admit.check_in_ms,
+        Master.timers, Master.quarantine, Master.witness, StoreCopy.read_at_s,
+        Master.attendance, Master.pauses, NodeConfig.check_in_s, Admit.check_in_ms,
         Member.check_in_ms, Member.checked_in_at_ms, Membership.checked_in_s,
-        Master.changes, Master.acknowledged, Announcement.at_s, Master._partition_servers,
-        Master._calls, Master._refusals, Master._ahead, StoreState.ahead,
-        Master._not_before_s, Master._poll_not_before_s, Master._verification,
-        Master._unverified_since_s, Master._own_slots,
-        Master._slots_not_before_s,
+        StoreCopy.changes, StoreCopy.acknowledged, StoreCopy._partition_servers, Announcement.at_s,
+        Master._calls, Master._ahead, Master._own_slots, StoreState.ahead,
         ConversionWatch._scope, ConversionWatch._scanned, ConversionWatch._confirming,
         ConversionWatch._confirmed, DueHooks.available, DueHooks.failure,
     ),

@@ -219,12 +219,12 @@ def _add_mastership(flat: _Flat, node: NodeCore, now_s: float) -> None:
     flat.plain += [mastership._yields_until_s > now_s, mastership.must_step_down(now_s)]
     flat.plain.append(mastership._stays_until_s > now_s)
     if view is None or not view.verified:
-        flat.plain.append(master._unverified_since_s + master.quarantine_s > now_s)
-        flat.mark(Domain.ATTACHED, master._verification)
+        flat.plain.append(master.quarantine.until_s > now_s)
+        flat.mark(Domain.ATTACHED, master.quarantine.verification)
     if master.epoch:
         flat.add_fields(master)
-        polls = master._subscribed or master._poll_not_before_s <= now_s
-        flat.plain += [master._not_before_s > now_s, not polls]
+        polls = master._subscribed or master.pauses.polls_until_s <= now_s
+        flat.plain += [master.pauses.decisions_until_s > now_s, not polls]
 
 
 def _flatten_store(state: StoreState, identity: str) -> _Flat:
@@ -421,11 +421,11 @@ def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
             else:
                 flat.add(tuple(members.get(member) for member in order))
         master = host.node.master if host.node is not None else None
-        received = master.changes if master is not None else ()
+        received = master.known.changes if master is not None else ()
         flat.plain.append(len(received))
         changes = (*received, *host.member_messages)
         flat.plain += [order.index(m.id) for m in changes if isinstance(m, MemberChanged)]
-        told = master.acknowledged if master is not None else ()
+        told = master.known.acknowledged if master is not None else ()
         record = cluster.store.state.record
         flat.plain += [
             _acknowledged(messages, record, order) for messages in (told, host.member_messages)

@@ -1,0 +1,93 @@
+"""The master's copy of the store: its last read, together with what was broadcast since."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from msgspec.structs import asdict
+
+from peerupgrade.core.messages.broadcasts import FloorAcknowledged, MemberChanged
+from peerupgrade.core.messages.member_changes import with_acknowledgements, with_changes
+from peerupgrade.core.model.record import is_newer
+from peerupgrade.core.model.snapshot import Snapshot
+
+_DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clock jump
+
+
+@dataclass(slots=True)
+class StoreCopy:
+    """What the master knows of the store and of its clock."""
+
+    snapshot: Snapshot | None = None
+    read_at_s: float = 0.0
+    since_ms: int = 0  # the store's clock when it was first read, or after it had jumped
+    changes: tuple[MemberChanged, ...] = ()  # received while the store is read
+    acknowledged: tuple[FloorAcknowledged, ...] = ()  # received directly; the store lacks them
+    _partition_servers: Mapping[tuple[int, int], str] = field(default_factory=dict)
+
+    def forget(self) -> None:
+        """Start over for a new term. The partitions' servers are kept, to notice their restarts."""
+        self.snapshot, self.acknowledged, self.since_ms = None, (), 0
+
+    def now_ms(self, now: float) -> int:
+        """Estimate the store's clock from its last reading; 0 before the first one."""
+        if self.snapshot is None:
+            return 0
+        return self.snapshot.now_ms + int((now - self.read_at_s) * 1000)
+
+    def has_clock_jumped(self, now: float, read: Snapshot) -> bool:
+        """True if the store's clock has jumped ahead of this node's since the last read.
+
+        Members' leases would then seem to have ended. So the master gives each member the time of a
+        whole lease to renew, before it excludes any (R7).
+        """
+        if self.snapshot is None or not self.snapshot.now_ms:
+            return False
+        passed_ms = (now - self.read_at_s) * 1000
+        return read.now_ms - self.snapshot.now_ms > passed_ms * _DRIFT + _JUMP_MS
+
+    def refresh(self, now: float, read: Snapshot) -> bool:
+        """Take a new read, and add what was broadcast meanwhile; False if some of that was lost."""
+        known = self.snapshot
+        if known is not None:  # most members are the same, and need not be classified again
+            read = known.updated(**asdict(read))
+        changed, self.changes = with_changes(read, self.changes), ()
+        self.snapshot, self.read_at_s = _with_newer_record(changed or read, known), now
+        return changed is not None
+
+    def apply_acknowledgements(self) -> Snapshot:
+        """Return the snapshot, after noting which members have acknowledged the floor.
+
+        The store does not have these acknowledgements, so they are applied again to each read.
+        Those of a floor that the snapshot does not show yet are kept, because they can arrive
+        before the store's reply to the master's own commit.
+        """
+        assert self.snapshot is not None
+        record = self.snapshot.record
+        if record is not None and self.acknowledged:
+            oldest = record.floor_revision if record.is_raising else record.floor_revision + 1
+            floor = (record.epoch, oldest)
+            newest = [one for one in self.acknowledged if (one.epoch, one.floor_revision) >= floor]
+            self.acknowledged = tuple(newest)
+            self.snapshot = with_acknowledgements(self.snapshot, self.acknowledged)
+        return self.snapshot
+
+    def restarted_partitions(self, read: Snapshot) -> list[int]:
+        """Return the partitions whose server has restarted or was replaced since the last call."""
+        layout = read.record.layout if read.record is not None else 0
+        known = self._partition_servers
+        current = {(layout, at): server for at, server in enumerate(read.partitions) if server}
+        before = {key: server for key, server in known.items() if key[0] == layout}
+        self._partition_servers = {**before, **current}
+        return [key[1] for key, server in current.items() if known.get(key, server) != server]
+
+
+def _with_newer_record(read: Snapshot, known: Snapshot | None) -> Snapshot:
+    """Keep a record whose broadcast has overtaken the read, unless the store may have lost it."""
+    if known is None or known.identity != read.identity or not read.verified:
+        return read
+    newer, record = known.record, read.record
+    if newer is None or record is None or newer.generation != record.generation:
+        return read
+    return read.updated(record=newer) if is_newer(newer, record) else read
