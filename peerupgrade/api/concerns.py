@@ -12,8 +12,9 @@ from peerupgrade.api.structs.board import Concern, Headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
-from peerupgrade.core.explain.notifications import VARIANTS_MAX, others_text, without_name
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.explain.notifications import VARIANTS_MAX
+from peerupgrade.core.explain.several_nodes import shared_evidence, shared_remedy, without_name
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome, RolloutPhase
 from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
 
@@ -62,16 +63,13 @@ def _rank(concern: Concern) -> tuple[bool, bool]:
 
 
 def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
-    first, others = group[0], [blocker.subject for blocker in group[1:]]
-    evidence, remedy = first.evidence + others_text(others, are_equal=are_equal), first.remedy
-    if others and not first.in_progress:
-        remedy = f"for {first.subject or 'the first'}, and likewise for the others: {remedy}"
+    first, names = group[0], [blocker.subject for blocker in group]
     return Concern(
         code=first.code,
         subjects=tuple(blocker.subject for blocker in group if blocker.subject),
         since_ms=min((blocker.since_ms for blocker in group if blocker.since_ms), default=None),
-        evidence=evidence,
-        remedy=remedy,
+        evidence=shared_evidence(first.evidence, names, are_equal=are_equal),
+        remedy=shared_remedy(first.remedy, names, are_equal=are_equal),
         in_progress=first.in_progress,
         # Older nodes do not say what is urgent.
         urgent=not first.in_progress if first.urgent is None else first.urgent,
@@ -99,8 +97,8 @@ def make_headline(
     if concerns and concerns[0].urgent:
         more = sum(len(concern.subjects) or 1 for concern in concerns[1:] if concern.urgent)
         also = f"; and {more} more" if more else ""
-        return Headline(state="urgent", text=f"Action needed: {_short(concerns[0])}{also}")
-    phrases = [_short(concern) for concern in concerns[:1]]
+        return Headline(state="urgent", text=f"Action needed: {concerns[0].evidence}{also}")
+    phrases = [concern.evidence for concern in concerns[:1]]
     if rollout is not None and rollout.done is not None:
         phrases.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
     if phrases:
@@ -153,10 +151,10 @@ def _brief(concerns: Sequence[Concern], rollout: Rollout | None) -> str:
     urgent = [concern for concern in concerns if concern.urgent]
     names = list(dict.fromkeys(name for concern in urgent or concerns for name in concern.subjects))
     if urgent:
-        return f"Action needed for {join_names(names)}" if names else "Action needed"
+        return f"Action needed for {names_in_prose(names)}" if names else "Action needed"
     if rollout is not None and rollout.done is not None:
         return make_headline((), rollout).text
-    return f"In progress: waiting for {join_names(names)}" if names else "In progress"
+    return f"In progress: waiting for {names_in_prose(names)}" if names else "In progress"
 
 
 def _headline_of_members(
@@ -185,7 +183,7 @@ def _headline_of_members(
 
 def _state_text(state: str, names: Sequence[str]) -> str:
     words = "on standby" if state == MemberState.STANDBY else shown_state(state)
-    return f"{join_names(names)} {'is' if len(names) == 1 else 'are'} {words}"
+    return f"{names_in_prose(names)} {'is' if len(names) == 1 else 'are'} {words}"
 
 
 def _may_pass(member: Member, now_ms: int | None) -> bool:
@@ -199,8 +197,3 @@ def _may_pass(member: Member, now_ms: int | None) -> bool:
         return True
     is_recent = now_ms is not None and now_ms < (member.state_since_ms or 0) + _RESTART_MS
     return is_recent and member.state != MemberState.UNHEALTHY
-
-
-def _short(concern: Concern) -> str:
-    several = f"{concern.code.replace('_', ' ')}: {join_names(concern.subjects)}"
-    return several if len(concern.subjects) > 1 else concern.evidence

@@ -9,6 +9,7 @@ from peerupgrade.api.concerns import find_concerns, make_headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.core.reasons import member_reasons, rollout_reasons
+from tests.core.builders import V, member
 
 
 def test_blockers_that_differ_only_in_a_short_name_are_combined():
@@ -19,16 +20,57 @@ def test_blockers_that_differ_only_in_a_short_name_are_combined():
         for name in ("a", "b")
     ]
     (found,) = find_concerns(failed)
-    assert found.evidence == "prepare failed on a: no such release; the same holds for b"
+    assert found.evidence == "prepare failed on a and b: no such release"
 
 
-def test_the_remedy_of_a_group_says_which_node_it_names():
-    old = [
-        Blocker(code="older_version", subject=name, remedy=f"install 2.0 on {name}")
-        for name in ("a", "b")
-    ]
-    (concern,) = find_concerns(old)
-    assert concern.remedy == "for a, and likewise for the others: install 2.0 on a"
+def for_three(describe):
+    return [Blocker.of(describe(name), urgent=False) for name in ("n1", "n10", "n2")]
+
+
+def older(name):
+    return member_reasons.older_version(member(name, "1.0"), V("2.0"), 0)
+
+
+@pytest.mark.parametrize(
+    ("describe", "evidence", "remedy"),
+    [
+        (
+            older,
+            "n1, n2 and n10 have 1.0 installed, the newest version is 2.0",
+            "install 2.0 on n1, n2 and n10, or exclude any that are gone for good",
+        ),
+        (
+            lambda name: member_reasons.away(member(name)),
+            "n1, n2 and n10 are away: they are members that do not serve",
+            "start n1, n2 and n10 again, or exclude any that are gone for good",
+        ),
+        (
+            lambda name: member_reasons.suspended(name, f"{name} has 1.0 and is down", "wait", 0),
+            "n1 has 1.0 and is down; the same holds for n2 and n10",
+            "wait",
+        ),
+        (
+            lambda name: member_reasons.suspended(
+                name,
+                f"drain failed on {name}: no /srv/{name}",
+                f"peerupgrade upgrade skip {name}",
+                0,
+            ),
+            "drain failed on n1: no /srv/n1; the same holds for n2 and n10",
+            "peerupgrade upgrade skip n1; do the same for n2 and n10",
+        ),
+    ],
+    ids=["older", "away", "second verb", "output and command"],
+)
+def test_a_blocker_of_several_nodes_is_worded_for_all(describe, evidence, remedy):
+    (concern,) = find_concerns(for_three(describe))
+    assert concern.evidence == evidence
+    assert concern.remedy == remedy
+
+
+def test_the_headline_about_several_nodes_is_a_sentence():
+    text = make_headline(for_three(older), None).text
+    assert text.startswith("In progress: n1, n2 and n10 have 1.0 installed")
 
 
 def test_not_all_is_well_with_an_unhealthy_program_that_blocks_nothing():

@@ -551,9 +551,9 @@ def test_low_capacity_is_a_warning():
     members = [member(name, health=HEALTHY) for name in "abcd"]
     assert warned(*members) == warned(*members, budget=2) == ()
     (nobody,) = warned(*members, budget_percent=100)
-    assert nobody == "no node would serve while a, b, c, d are down"
+    assert nobody == "no node would serve while a, b, c and d are down"
     assert warned(*members, master="d", budget_percent=100) == (
-        "only 1 of 4 nodes would serve while a, b, c are down",
+        "only 1 of 4 nodes would serve while a, b and c are down",
     )
     assert warned(members[0]) == ("no node would serve while a is down",)
 

@@ -425,7 +425,7 @@ def test_no_raise_while_a_member_is_rolled_back():
     shown = view(brought("a"), brought("b"), rollout=rollout(rolling_back=("b",), skipped=("b",)))
     (found,) = raise_blockers(shown, NOW_MS)
     assert (found.code, found.remedy.endswith("skip b")) == ("rollback", True)
-    assert "b: rolled back to the last good release" in found.evidence
+    assert "returns b to the last good release" in found.evidence
 
 
 @pytest.mark.parametrize("changes", [{"rollback": 1}, {"rolling_back": ("a",), "skipped": ("a",)}])

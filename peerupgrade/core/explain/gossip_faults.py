@@ -13,7 +13,7 @@ from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.networks import BETWEEN_MACHINES
 from peerupgrade.core.model.snapshot import Snapshot, members_by_name
 
@@ -91,4 +91,4 @@ def _no_answer(me: Member, unheard: Sequence[Member], wrong_keys: int) -> Gossip
 
 
 def _names(members: Sequence[Member]) -> str:
-    return join_names([member.id for member in members])
+    return names_in_prose([member.id for member in members])

@@ -6,7 +6,6 @@ It notes in the store what it has sent, so the next master neither repeats nor f
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import zip_longest
@@ -15,8 +14,8 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from peerupgrade.core.explain.several_nodes import shared_evidence, shared_remedy, without_name
 from peerupgrade.core.model.history import HistoryKind, change_text
-from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons.codes import Blocker, Trait
@@ -149,34 +148,16 @@ def new_blockers(
         text = texts[key] if variants[blocker.code] <= VARIANTS_MAX else ""
         groups.setdefault((blocker.code, text), {})[key] = blocker
     for (_, same_text), equal in groups.items():
-        (key, first), *others = equal.items()
+        key, first = next(iter(equal.items()))
         if now_ms - first.since_ms >= blocked_s * 1000:
-            also = others_text(
-                [blocker.subject for _, blocker in others], are_equal=bool(same_text)
-            )
-            text, at_ms = f"{first.evidence}{also}; to do: {first.remedy}", first.since_ms
+            names = [blocker.subject for blocker in equal.values()]
+            evidence = shared_evidence(first.evidence, names, are_equal=bool(same_text))
+            remedy = shared_remedy(first.remedy, names, are_equal=bool(same_text))
+            text, at_ms = f"{evidence}; to do: {remedy}", first.since_ms
             notification = Notification(
                 id=f"{key} {at_ms}", event=BLOCKED, text=text, by="", at_ms=at_ms
             )
             yield notification, dict.fromkeys(equal, str(at_ms))
-
-
-def others_text(names: Collection[str], *, are_equal: bool) -> str:
-    """Return the words that name other nodes with the same blocker; "" if there are none.
-
-    `are_equal` says whether their blockers are the same, rather than just similar.
-    """
-    if not names:
-        return ""
-    if are_equal:
-        return f"; the same holds for {join_names(names)}"
-    return f"; similar blockers hold for {join_names(names)} (peerupgrade why -o json lists each)"
-
-
-def without_name(name: str, *texts: str) -> str:
-    """Join texts with a node's name masked, so that those of different nodes can be compared."""
-    text = "\n".join(texts)
-    return re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", "\0", text) if name else text
 
 
 def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peerupgrade.core.messages.requests import Commit
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.raising.acting import DecisionKind
 
@@ -51,14 +51,14 @@ def _rollout_sentence(kind: DecisionKind, rollout: Rollout) -> str:
     if kind is DecisionKind.TURN_GIVEN and rollout.turns:
         newest_ms = max(turn.at_ms for turn in rollout.turns)
         turns = [turn for turn in rollout.turns if turn.at_ms == newest_ms]
-        names = join_names([turn.node for turn in turns])
+        names = names_in_prose([turn.node for turn in turns])
         if rollout.kind.keeps_versions:
             return f"Running the task {rollout.task!r} on {names}."
         if turns[0].restores:
             return f"Rolling {names} back to {turns[0].version}."
         return f"Installing {turns[0].version} on {names}, as the next part of the rollout."
     if kind is DecisionKind.PREPARING and rollout.preparing:
-        names = join_names([turn.node for turn in rollout.preparing])
+        names = names_in_prose([turn.node for turn in rollout.preparing])
         return f"Preparing {rollout.title} on {names}. No node is taken down for that."
     if kind is DecisionKind.PREPARING:
         return f"No node is preparing {rollout.title} any longer."

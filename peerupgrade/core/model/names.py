@@ -37,6 +37,14 @@ def join_names(names: Collection[str], most: int = NAMES_MAX) -> str:
     return join_first(sorted(names, key=natural_key)[:most], len(names))
 
 
+def names_in_prose(names: Collection[str], most: int = NAMES_MAX) -> str:
+    """Join names like `join_names`, but for a sentence, as in "n1, n2 and n3"."""
+    if not 1 < len(names) <= most:
+        return join_names(names, most)
+    *first, last = sorted(names, key=natural_key)
+    return f"{', '.join(first)} and {last}"
+
+
 def join_first(first: Sequence[str], count: int) -> str:
     """Join the first few of `count` names for a message, as in "n1, n2 and 7 more"."""
     shown, more = ", ".join(first), count - len(first)

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable
 from msgspec import Struct
 
 from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.names import join_names, sort_naturally
+from peerupgrade.core.model.names import names_in_prose, sort_naturally
 from peerupgrade.core.model.service import Service, service_of
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.planning.forecast import After, Batch
@@ -110,4 +110,4 @@ def capacity_warnings(
     if not down or (left and (len(down) == 1 or left * 2 >= serving)):
         return ()
     serve = f"only {left} of {serving} nodes would serve" if left else "no node would serve"
-    return (f"{serve} while {join_names(down)} {'is' if len(down) == 1 else 'are'} down",)
+    return (f"{serve} while {names_in_prose(down)} {'is' if len(down) == 1 else 'are'} down",)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -26,8 +26,8 @@ def monitoring_warnings(
     upgraded, warnings = list(members), []
     if blind := [member.id for member in upgraded if member.health is None]:
         warnings.append(
-            f"no health checks on {join_names(blind)}: a {version or 'program'} that crashes there"
-            " goes unnoticed; set health_url, health_command or run on the node"
+            f"no health checks on {names_in_prose(blind)}: a {version or 'program'} that crashes"
+            " there goes unnoticed; set health_url, health_command or run on the node"
         )
     if len(upgraded) > 1 and not strategy.soak_ms:
         warnings.append(

@@ -39,7 +39,7 @@ from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.names import join_names, natural_key
+from peerupgrade.core.model.names import names_in_prose, natural_key
 from peerupgrade.core.model.record import ClusterRecord, Downgrade, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -128,7 +128,7 @@ def _activity_obstacles(
         above = [
             member.id for member in snapshot.members.values() if member.installed != record.acting
         ]
-        others = f", and {join_names(above)} have another version installed" if above else ""
+        others = f", and {names_in_prose(above)} have another version installed" if above else ""
         yield Obstacle(
             Rule.UPGRADE_UNDER_WAY,
             f"an upgrade is in progress: the cluster acts at {record.acting}{others}",

@@ -11,7 +11,7 @@ from peerupgrade.base.wording.quoting import shell_arguments
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
 from peerupgrade.core.model.hooks import HookPhase, HookState
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
@@ -284,7 +284,7 @@ def _runners_text(able: Collection[str], version: Version) -> str:
     if not able:
         return f"start a program that registers the hooks of {version}"
     return (
-        f"wait: they run where they are registered, on {join_names(able)};"
+        f"wait: they run where they are registered, on {names_in_prose(able)};"
         " if they do not, run peerupgrade doctor there"
     )
 

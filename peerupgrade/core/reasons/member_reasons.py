@@ -10,7 +10,7 @@ from peerupgrade.core.model.member import (
     StoppedNode,
     health_text,
 )
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartition
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
@@ -55,7 +55,7 @@ def older_version(
     if not_rolled_back:
         action = (
             "roll out a release that works: peerupgrade upgrade start VERSION; the last rollback"
-            f" has left out {join_names(not_rolled_back)}"
+            f" has left out {names_in_prose(not_rolled_back)}"
         )
     if was_downgraded and not removal:
         action = (

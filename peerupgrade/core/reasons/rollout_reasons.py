@@ -17,7 +17,7 @@ from peerupgrade.core.calendar.windows import (
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, Member, Slot, health_text
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import join_names, names_in_prose
 from peerupgrade.core.model.record import ClusterRecord, Probation
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -147,8 +147,8 @@ def rollback(rollout: Rollout) -> Blocker:
     else:
         action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
         evidence = (
-            f"{join_names(rollout.rolling_back)}: rolled back to the last good release; the"
-            " acting version is held until the rollout ends"
+            f"the rollout returns {names_in_prose(rollout.rolling_back)} to the last good release;"
+            " the acting version is held until it ends"
         )
     return Blocker(rollback.code, "", rollout.started_at_ms, evidence, action)
 
@@ -209,7 +209,7 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
         preparing.code,
         "",
         min(turn.at_ms for turn in rollout.preparing if turn.node in names),
-        f"{rollout.version} is being prepared on {join_names(names)}, and no node is taken down"
+        f"{rollout.version} is being prepared on {names_in_prose(names)}, and no node is taken down"
         f" before all have it ready; nodes left: {left}",
         f"wait; or leave a node out if it does not respond: peerupgrade upgrade skip {names[0]}",
     )

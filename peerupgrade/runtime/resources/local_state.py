@@ -15,7 +15,7 @@ from pathlib import Path
 
 from peerupgrade.adapters.disk import WORKER_LOCK, has_persisted_state, read_state
 from peerupgrade.adapters.embedded.directory import try_lock
-from peerupgrade.core.model.names import join_names
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.errors import ConfigError, DataError, RefusedError
 
 _STORE_ENDS_S = 5.0  # an embedded store ends a moment after its last node
@@ -55,7 +55,7 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
             running = [place.name for place in places if not lock_node(place)]
             if running:
                 raise RefusedError(
-                    f"cluster {directory.name!r} still runs on {join_names(running)}",
+                    f"cluster {directory.name!r} still runs on {names_in_prose(running)}",
                     hint="stop its nodes first",
                 )
             deadline_s = time.monotonic() + _STORE_ENDS_S

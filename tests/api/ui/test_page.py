@@ -277,7 +277,7 @@ def test_it_says_first_that_somebody_is_needed(open_page, node, url):
     page.wait_for_selector("#headline.well >> text=All is well")
     assert page.title() == "web - peerupgrade"
     failed_everywhere(node, 40)
-    page.wait_for_selector("#headline.urgent >> text=step failed: n2, n3, n4, n5, n6 and 35 more")
+    page.wait_for_selector("#headline.urgent >> text=failed on n2, n3, n4, n5, n6 and 35 more")
     assert page.title() == "! web - peerupgrade"
     assert text(page).count("no room") == 1  # equal errors are told once
     assert page.locator(".cells .urgent").count() == 40
