@@ -6,9 +6,10 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from peerupgrade.adapters.ports import Traffic
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
@@ -80,16 +81,6 @@ class OutputLine:
     id: int
     source: str
     text: str
-
-
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """The result of one check of `peerupgrade doctor`, with a `hint` on what to do about it."""
-
-    level: Literal["ok", "warning", "error"]
-    subject: str
-    text: str
-    hint: str = ""
 
 
 class NodeView(Protocol):

@@ -14,10 +14,11 @@ from msgspec.structs import asdict, replace
 
 from peerupgrade.adapters import ports
 from peerupgrade.api.member_states import MemberState
-from peerupgrade.api.node_view import ClusterReport, Finding
+from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import options_of
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import Rehearsal
@@ -220,7 +221,7 @@ def why_response(
         **freshness(report),
         blockers=blockers,
         refused_notifications=tuple(refused),
-        warnings=tuple(map(status.Finding.of, warnings)),
+        warnings=tuple(warnings),
     )
 
 

@@ -22,12 +22,13 @@ from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
 from peerupgrade.api.late_import import import_in_thread
-from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, NodeView
+from peerupgrade.api.node_view import ClusterReport, NodeEvent, NodeView
 from peerupgrade.api.plain_page import plain_page
 from peerupgrade.api.screen_words import vocabulary
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.gossip_faults import gossip_faults
@@ -261,7 +262,7 @@ class Handlers:
     @_answers(Contract.doctor)
     async def _doctor(self, _: NoParameters) -> status.Doctor:
         findings = [*await self._view.doctor(), *self._gossip_findings(await self._view.report())]
-        return status.Doctor(findings=tuple(map(status.Finding.of, findings)))
+        return status.Doctor(findings=tuple(findings))
 
     @_answers(Contract.notify)
     async def _notify(self, request: requests.Notify) -> status.Notified:

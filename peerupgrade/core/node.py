@@ -27,7 +27,7 @@ from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.master_jobs import MasterJobs
-from peerupgrade.core.mastership.observers import needs_caretaker
+from peerupgrade.core.mastership.observers import may_elect_observer
 from peerupgrade.core.mastership.pauses import Quarantine
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Supervision
@@ -272,7 +272,7 @@ class NodeCore:
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""
-        may_lead = not self.config.observes or needs_caretaker(view, self.config.installed)
+        may_lead = not self.config.observes or may_elect_observer(view, self.config.installed)
         effects = self.mastership.set_eligible(now, self.membership.registered and may_lead, master)
         # That is known only of the server that the node found at its start.
         if self.config.is_store_intact:

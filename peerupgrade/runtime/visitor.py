@@ -100,7 +100,7 @@ class Visitor(Node):
         assert served is not None
         return Client(served.url, self.settings.token)
 
-    def caretaker(self) -> Node | None:
+    def temporary_master(self) -> Node | None:
         """Return a temporary node that acts as the master while a command carries out a downgrade.
 
         The master makes the cluster's decisions, so a cluster whose nodes are all stopped needs

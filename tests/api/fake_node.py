@@ -6,8 +6,9 @@ import threading
 from collections import Counter
 
 from peerupgrade.adapters.ports import SendFault, Traffic
-from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
+from peerupgrade.api.node_view import ClusterReport, NodeEvent, OutputLine
 from peerupgrade.api.server import HttpServer
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.core.explain.node_status import NodeStatus

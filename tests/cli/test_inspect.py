@@ -13,8 +13,7 @@ import pytest
 from fake_node import HOLD, MEMBERS, OLDER, RECORD, V2, FakeNode, event, serving
 
 from peerupgrade.api.discovery import publish
-from peerupgrade.api.node_view import Finding
-from peerupgrade.api.structs.status import Event
+from peerupgrade.api.structs.status import Event, Finding
 from peerupgrade.cli.change import upgrade_logs
 from peerupgrade.cli.inspect import live
 from peerupgrade.cli.options.target import _POLL_S

@@ -6,7 +6,7 @@ import pytest
 
 from benchmarks.gossip_crowd import GossipCrowd
 from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
-from peerupgrade.core.explain.why import find_blockers, without_false_comfort
+from peerupgrade.core.explain.why import find_blockers, with_consistent_advice
 from peerupgrade.core.gossip.roster import Roster
 from peerupgrade.core.gossip.view import observe
 from peerupgrade.core.liveness.verdicts import Liveness, judge
@@ -167,7 +167,7 @@ def test_a_member_that_does_not_return_from_its_upgrade_needs_an_operator(
     others = [member(name) for name in crowd.nodes if name != DEAD]
     view = snapshot(record(rollout=begun), away, *others, now_ms=9_000_000)
     plain = find_blockers(view, view.now_ms, judged(view, gossip))
-    found = without_false_comfort(with_unreachable_members(plain, view, gossip, view.now_ms))
+    found = with_consistent_advice(with_unreachable_members(plain, view, gossip, view.now_ms))
     missed = [one.subject for one in found if one.code == "unresponsive"]
     assert missed == [DEAD] * needs_action
     (rollout,) = [one for one in found if one.code == "rollout"]

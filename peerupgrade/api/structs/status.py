@@ -487,7 +487,7 @@ class Event(Response, frozen=True, kw_only=True):
     sentence: str = ""
 
 
-class Finding(Response, frozen=True, kw_only=True):
+class Finding(Response, frozen=True):
     """The result of one check of `peerupgrade doctor`.
 
     Attributes:

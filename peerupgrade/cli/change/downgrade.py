@@ -87,11 +87,11 @@ async def start(
     chosen = choose(target)
     client = chosen.client
     requested = await client.start_downgrade(version=version, by=author(by), reason=reason)
-    caretaker = chosen.visitor.caretaker() if chosen.visitor is not None else None
-    if caretaker is not None:  # no node runs that could decide, so this command must stay
-        async with caretaker:
+    temporary_master = chosen.visitor.temporary_master() if chosen.visitor is not None else None
+    if temporary_master is not None:  # no node runs that could decide, so this command must stay
+        async with temporary_master:
             await is_lowered(client, requested.downgrades, settled=True)
-    if not wait and caretaker is None:
+    if not wait and temporary_master is None:
         message = f"the downgrade to {version} is requested; the master decides in a moment"
     elif await is_lowered(client, requested.downgrades, settled=True):
         message = f"all nodes operate at {version}, and the acting version is held"

@@ -153,7 +153,7 @@ def without_false_alarms(blockers: Collection[Blocker], now_ms: int) -> list[Blo
     return shown
 
 
-def without_false_comfort(blockers: Collection[Blocker]) -> list[Blocker]:
+def with_consistent_advice(blockers: Collection[Blocker]) -> list[Blocker]:
     """Return the blockers without the advice "no action needed" if any needs an operator.
 
     That advice is part of the general blocker that says that a rollout is in progress.

@@ -36,7 +36,7 @@ from peerupgrade.core.mastership.master_states import (
     needs_read_after,
     next_state,
 )
-from peerupgrade.core.mastership.observers import needs_caretaker
+from peerupgrade.core.mastership.observers import may_elect_observer
 from peerupgrade.core.mastership.pauses import PAUSE_S, RETRY_S, Pauses, Quarantine
 from peerupgrade.core.mastership.store_copy import StoreCopy
 from peerupgrade.core.mastership.successor import successor_for_jobs
@@ -433,7 +433,7 @@ class Master:
             return [self.timers.set(Timer.DECIDE, self.pauses.decisions_until_s)]
         # An observer must not cause a raise, so it does only the work that cannot wait (R54).
         # mutant: R54
-        if self.observes and not needs_caretaker(self.snapshot, lowest_installed(self.snapshot)):
+        if self.observes and not may_elect_observer(self.snapshot, lowest_installed(self.snapshot)):
             return []  # it resigns as soon as its membership knows this record
         snapshot = self.known.apply_acknowledgements()
         now_ms = self.known.now_ms(now)

@@ -13,7 +13,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 
 
-def needs_caretaker(state: Snapshot | View | None, installed: Version | None) -> bool:
+def may_elect_observer(state: Snapshot | View | None, installed: Version | None) -> bool:
     """True while the cluster needs a master so badly that even an observer may be elected.
 
     An observer is a node, such as a shell, that normally only follows the acting version. It may be

@@ -81,7 +81,7 @@ class Membership:
     rule: str = ""  # the rule by which the store keeps the node from operating
     refusal: Refused | None = None
     view: View | None = None
-    is_hearsay: bool = False  # whether `view` came from another node, and not from the store
+    learned_by_gossip: bool = False  # whether `view` came from another node, and not from the store
     failure: str = ""  # the error of a callback or of the disk
     contracted: str = ""  # the revision that has removed something from a database too early
     uncontracted: str = ""  # why a due contraction has not run
@@ -205,7 +205,7 @@ class Membership:
         return not starting or self.config.continues or may_serve or self.may_run_unconfirmed
 
     @property
-    def outlasts_wrong_settings(self) -> bool:
+    def retries_config_errors(self) -> bool:
         """True if the node keeps trying when the store rejects its password or another setting.
 
         A server ends if one of its workers fails to start. So a worker keeps trying, unless its

@@ -96,11 +96,11 @@ class Session:
             own.calls.must_read = True
             return self.follower.request_next(now)
         if own.view is None or own.view.record is None or is_newer(record, own.view.record):
-            own.view, own.is_hearsay = View(record, record.identity), by_gossip
+            own.view, own.learned_by_gossip = View(record, record.identity), by_gossip
             if by_gossip and record.rollout is not None and record.rollout.turn_of(own.config.id):
                 own.calls.must_read = True  # only the store's word can take this node down (R57)
         elif not by_gossip and not is_newer(own.view.record, record):
-            own.is_hearsay = False
+            own.learned_by_gossip = False
         effects = self._suspend_if_left_behind() + self.follower.save_record(record)
         if own.announcement.is_of(record):
             return effects  # the store need not learn of it
@@ -333,7 +333,7 @@ class Session:
         own = self._own
         match reply:
             case View():
-                own.view, own.calls.must_read, own.is_hearsay = (reply, False, False)
+                own.view, own.calls.must_read, own.learned_by_gossip = (reply, False, False)
             case (
                 Admitted()
                 | Attached()
@@ -343,7 +343,7 @@ class Session:
                 | Unverified()
                 | Conflict()
             ):
-                own.view, own.calls.must_read, own.is_hearsay = (reply.view, False, False)
+                own.view, own.calls.must_read, own.learned_by_gossip = (reply.view, False, False)
             case _:
                 pass
         if own.config.is_worker and own.view is not None and not own.view.verified:

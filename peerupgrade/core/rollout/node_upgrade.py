@@ -97,12 +97,12 @@ class NodeUpgrade:
         if progress is None or progress.is_over:
             return self._begin_turn(now, turn, progress)
         if self._must_restore(progress):
-            return [] if membership.is_hearsay else self._restore(progress)  # R57
+            return [] if membership.learned_by_gossip else self._restore(progress)  # R57
         abandoned = progress.is_abandoned(self._turn)
         if abandoned and self._must_undo(progress):  # mutant: R43
             return self._undo(progress)
         if self._has_lost_program(progress):  # mutant: R43 pause
-            return [] if membership.is_hearsay else self._undo(progress, is_running=False)
+            return [] if membership.learned_by_gossip else self._undo(progress, is_running=False)
         if progress.state in (TurnState.FAILED, TurnState.UNKNOWN):
             if abandoned:
                 return self._return_early(progress)
@@ -297,7 +297,7 @@ class NodeUpgrade:
         if not operates and not self._waits_for_software:
             return []
         # A node that is cut off from the store would stop its program, and get no further (R57).
-        if membership.is_hearsay:  # mutant: R57
+        if membership.learned_by_gossip:  # mutant: R57
             return []
         change = f"from {progress.before} to {progress.version}"
         sentence = f"Upgrading this node {change}."

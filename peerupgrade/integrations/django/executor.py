@@ -12,7 +12,7 @@ from django.db.migrations.executor import MigrationExecutor
 from peerupgrade.integrations.django.defaults import keeping_defaults
 from peerupgrade.integrations.django.history import History
 from peerupgrade.integrations.django.orphans import clear_orphans
-from peerupgrade.integrations.django.planning import Deploy, Finding, plan_deploy
+from peerupgrade.integrations.django.planning import Deploy, PlannedHazard, plan_deploy
 from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
 
 
@@ -100,7 +100,7 @@ class Executor(MigrationExecutor):
         self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names]).delete()
 
 
-def _refusal(findings: list[Finding], erased: list[Postponed]) -> str:
+def _refusal(findings: list[PlannedHazard], erased: list[Postponed]) -> str:
     names = dict.fromkeys(str(one.migration) for one in findings)
     lines = []
     for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):

@@ -55,7 +55,7 @@ _UNEXAMINED = Hazard(
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class PlannedHazard:
     """A hazard of an operation that would run before the deploy."""
 
     migration: Any
@@ -82,7 +82,7 @@ class Deploy:
         erased: The removals that run at once if the author accepts the refused operations.
     """
 
-    findings: list[Finding] = field(default_factory=list)
+    findings: list[PlannedHazard] = field(default_factory=list)
     early: list[Postponed] = field(default_factory=list)
     tables: set[str] = field(default_factory=set)
     erased: list[Postponed] = field(default_factory=list)
@@ -131,7 +131,10 @@ class _NeedError(Exception):
         if is_opaque(operation):
             remedy += " Or let this migration wait, too, with `stage = Stage.POST_DEPLOY`."
         text = f"It needs {needed}, which should wait until the old release is gone."
-        self.finding, self.needed = Finding(migration, operation, Hazard(text, remedy)), needed
+        self.finding, self.needed = (
+            PlannedHazard(migration, operation, Hazard(text, remedy)),
+            needed,
+        )
 
 
 def _way_back(history: History, removal: Postponed) -> str:
@@ -155,7 +158,7 @@ class _Rehearsal:
         self._renamed_back: set[Place] = set()
         self.old = OldRelease(history.connection, set(self._schema.places))
         self.waiting = history.waiting()
-        self.findings: list[Finding] = []
+        self.findings: list[PlannedHazard] = []
         self.hastened = hastened
         self._done = [(one.migration, one.operation) for one in hastened]
         self._deleted = {
@@ -185,7 +188,7 @@ class _Rehearsal:
                 hazards = self._step(migration, operation, postponed)
             if not postponed:
                 self._done.append((migration, operation))
-            findings += [Finding(migration, operation, hazard) for hazard in hazards]
+            findings += [PlannedHazard(migration, operation, hazard) for hazard in hazards]
             planned.append(postponed or operation)
         self.findings += [one for one in findings if not self._is_undone(one)]
         return planned
@@ -253,7 +256,7 @@ class _Rehearsal:
         place = Place(removed.model._meta.db_table, removed.column)
         return restricted(place, rules) if rules else None
 
-    def _is_undone(self, finding: Finding) -> bool:
+    def _is_undone(self, finding: PlannedHazard) -> bool:
         """Return whether a hazard is over at the end of its transaction, and so never met."""
         hazard = finding.hazard
         if not finding.migration.atomic:

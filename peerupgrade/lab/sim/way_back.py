@@ -99,13 +99,13 @@ def _return(world: World) -> str:
         if not world.command(RequestDowngrade(previous, "operator")):
             return f"the downgrade to {previous} is refused"
         # The command brings its own master, and stays until the downgrade is confirmed.
-        caretaker = _start(world, "command", record.acting, observes=True)
+        temporary_master = _start(world, "command", record.acting, observes=True)
         state = world.store.state
         _run(
             world,
             lambda: not (state.record and (state.record.downgrade or state.record.downgraded_from)),
         )
-        world.feed(caretaker, Stop(leave=True))
+        world.feed(temporary_master, Stop(leave=True))
         machine = _start(world, "again", previous)
     assert machine.node is not None
     membership = machine.node.membership

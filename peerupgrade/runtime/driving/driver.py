@@ -273,7 +273,7 @@ class Driver:
             with span(f"store {kind}"):
                 reply = await self._ports.store.call(self._steps.add_to(call.request))
         except PeerUpgradeError as error:
-            if not self._core.membership.outlasts_wrong_settings:
+            if not self._core.membership.retries_config_errors:
                 raise  # the settings have never worked: fail instead of retrying forever
             reply = Failed.from_error(error)
             if isinstance(error, ConfigError) and self.store_refusal is None:

@@ -17,7 +17,7 @@ from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.adapters.redis.link import REPLY_MAX_S, RedisLink
 from peerupgrade.adapters.redis.preflight import preflight, problems
 from peerupgrade.adapters.redis.url import host_port
-from peerupgrade.api.node_view import Finding
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.mastership.election import least_ttl_s

@@ -13,7 +13,8 @@ from peerupgrade.adapters.ports import Traffic
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.time_limits import listening_for
 from peerupgrade.api.late_import import import_in_thread
-from peerupgrade.api.node_view import ClusterReport, Finding, NodeEvent, OutputLine
+from peerupgrade.api.node_view import ClusterReport, NodeEvent, OutputLine
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.rehearsal import Rehearsal
@@ -25,8 +26,8 @@ from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.why import (
     find_blockers,
     merge_blockers,
+    with_consistent_advice,
     without_false_alarms,
-    without_false_comfort,
 )
 from peerupgrade.core.gossip.view import GossipView, observe
 from peerupgrade.core.liveness.roll_call import RollCall
@@ -270,7 +271,7 @@ class Operations:
                 is_in_turn=self._is_in_turn(snapshot),
             )
         blockers = with_signs_of_life(blockers, snapshot, liveness, gossip)
-        blockers = without_false_comfort(without_false_alarms(blockers, now_ms))
+        blockers = with_consistent_advice(without_false_alarms(blockers, now_ms))
         note = masked(_store_note(failure, live))
         return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms, liveness)
 

@@ -10,7 +10,7 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.receipts import IDENTIFY
 from peerupgrade.adapters.redis.requirements import require_commands
-from peerupgrade.api.node_view import Finding
+from peerupgrade.api.structs.status import Finding
 from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.errors import PeerUpgradeError
 

@@ -28,7 +28,7 @@ from yarl import URL
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.testing.upgradetest.proxy import Exchange
-from peerupgrade.testing.upgradetest.result import Finding
+from peerupgrade.testing.upgradetest.result import Incompatibility
 
 Facts: TypeAlias = Counter[tuple[str, str]]
 
@@ -113,9 +113,9 @@ class Answers:
                 if not answers or (_STATUS, str(request.status)) not in answers[-1]:
                     del self._before[at]
 
-    async def compare(self) -> list[Finding]:
+    async def compare(self) -> list[Incompatibility]:
         """Ask after the migration. Findings quote no values, which may be secret."""
-        found: dict[int, Finding] = {}
+        found: dict[int, Incompatibility] = {}
         after: dict[int, list[Facts]] = {at: [] for at in self._before}
         until_s = time.monotonic() + _PASSES_AFTER * _PASS_S
         for _ in range(_PASSES_AFTER):
@@ -126,7 +126,7 @@ class Answers:
                 if (_STATUS, _TOO_MANY_REQUESTS) in after[at][-1]:
                     del self._before[at]
                 elif places := changed_places(before, after[at]):
-                    found[at] = Finding(
+                    found[at] = Incompatibility(
                         f"changed {masked(request.kind[1])}",
                         f"the old release's answer to GET {masked(request.path)} has changed in"
                         f" {masked(places[0])}",

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from peerupgrade.testing.upgradetest.database.schema import Table
 from peerupgrade.testing.upgradetest.differences import changed_files, code_in, is_migration
-from peerupgrade.testing.upgradetest.result import Finding
+from peerupgrade.testing.upgradetest.result import Incompatibility
 from peerupgrade.testing.upgradetest.site import COMPARISON, NEW, OLD, Site
 
 _COMPARISONS = {
@@ -81,7 +81,7 @@ class ForgottenMigrations:
         if self._command and self._changed:
             self._usual = await self._ask(OLD)
 
-    async def find(self, tables: Mapping[str, Table]) -> list[Finding]:
+    async def find(self, tables: Mapping[str, Table]) -> list[Incompatibility]:
         """Return the new release's own differences. `tables` are those after its migrations."""
         if self._usual is not None and (reported := await self._ask(NEW)) is not None:
             self.is_certain = True
@@ -89,7 +89,7 @@ class ForgottenMigrations:
         else:
             found = set(self._search(NEW, tables)) - set(self._search(OLD, tables))
         return [
-            Finding(
+            Incompatibility(
                 f"unmigrated {subject}",
                 f"the new release's code has changed {subject}, but no migration does",
                 "Write the migration, and make sure that git does not ignore its file.",

@@ -28,7 +28,7 @@ from peerupgrade.testing.upgradetest.differences import changed_migrations
 from peerupgrade.testing.upgradetest.forgotten import ForgottenMigrations
 from peerupgrade.testing.upgradetest.plan import how_to_accept
 from peerupgrade.testing.upgradetest.result import (
-    Finding,
+    Incompatibility,
     NotTestedError,
     StageError,
     UpgradeTestResult,
@@ -83,7 +83,7 @@ class Inspection:
         if removed := changed_migrations(new, old)[0]:
             problem = f"the new release lacks migrations of the old one: {_some(removed)}"
             remedy = f"If your branch is behind {self._plan.old}, merge or rebase, and test again."
-            self._add([Finding("removed migrations", problem, remedy, "warning")])
+            self._add([Incompatibility("removed migrations", problem, remedy, "warning")])
         if not self._plan.check:
             for name in sqlite_files(old, self._installed_s):
                 (new / name).parent.mkdir(parents=True, exist_ok=True)
@@ -140,14 +140,14 @@ class Inspection:
             if release == OLD and not has_shared:
                 self._refuse(name, problem, remedy)
             else:
-                self._add([Finding(name, problem, remedy, "warning")])
+                self._add([Incompatibility(name, problem, remedy, "warning")])
 
     def _refuse(self, name: str, problem: str, remedy: str) -> None:
         if name not in self._plan.accept:
             raise NotTestedError(problem, f"{remedy} {how_to_accept(*self._plan.accept, name)}")
-        self._add([Finding(name, problem, remedy)])
+        self._add([Incompatibility(name, problem, remedy)])
 
-    def _add(self, findings: Iterable[Finding]) -> bool:
+    def _add(self, findings: Iterable[Incompatibility]) -> bool:
         """Record findings, and return True if one of them fails the test."""
         has_failure = False
         for finding in findings:

@@ -32,7 +32,7 @@ class StageFailure(Struct):
     output: dict[str, str] = field(default_factory=dict)
 
 
-class Finding(Struct):
+class Incompatibility(Struct):
     """A change of the data that may hurt the old release.
 
     Attributes:
@@ -89,7 +89,7 @@ class UpgradeTestResult(Struct):
     notes: list[str] = field(default_factory=list)
     took_s: float = 0.0
     commands_s: float = 0.0
-    findings: list[Finding] = field(default_factory=list)
+    findings: list[Incompatibility] = field(default_factory=list)
     tested: Coverage = field(default_factory=Coverage)
     not_tested: list[str] = field(default_factory=list)
     logs: str = ""

@@ -18,7 +18,7 @@ from peerupgrade.testing.upgradetest.database.schema import (
     is_history,
     mentions,
 )
-from peerupgrade.testing.upgradetest.result import Finding, Level
+from peerupgrade.testing.upgradetest.result import Incompatibility, Level
 from peerupgrade.testing.upgradetest.source import Source
 
 _REMEDIES = {
@@ -33,20 +33,20 @@ _REMEDIES = {
 }
 
 
-def _finding(kind: str, subject: str, problem: str, *, is_warning: bool = False) -> Finding:
+def _finding(kind: str, subject: str, problem: str, *, is_warning: bool = False) -> Incompatibility:
     level: Level = "warning" if is_warning else "failure"
-    return Finding(f"{kind} {subject}", f"{subject} {problem}", _REMEDIES[kind], level)
+    return Incompatibility(f"{kind} {subject}", f"{subject} {problem}", _REMEDIES[kind], level)
 
 
-def _unnamed(finding: Finding) -> Finding:
+def _unnamed(finding: Incompatibility) -> Incompatibility:
     problem = f"{finding.problem}, but the old release does not name it outside its migrations"
     remedy = "Make sure that no library, report or other program uses it."
-    return Finding(finding.name, problem, remedy, "warning")
+    return Incompatibility(finding.name, problem, remedy, "warning")
 
 
 def changed_definitions(
     before: Schema, after: Schema, code: Source | None = None
-) -> Iterator[Finding]:
+) -> Iterator[Incompatibility]:
     """Compare tables, columns and constraints.
 
     With the `code` of the old release, the loss of something that it does not name is a warning.
@@ -78,7 +78,7 @@ def changed_definitions(
 
 def _of_column(
     name: str, old: Column | None, new: Column | None, *, needs_defaults: bool
-) -> Iterator[Finding]:
+) -> Iterator[Incompatibility]:
     if new is None:
         yield _finding("dropped", name, "was dropped or renamed")
         return
@@ -115,7 +115,7 @@ def _new_constraints(old: Table, new: Table) -> Iterator[str]:
             yield constraint
 
 
-def missed_changes(fresh: Schema, upgraded: Schema) -> Iterator[Finding]:
+def missed_changes(fresh: Schema, upgraded: Schema) -> Iterator[Incompatibility]:
     """Find where an upgraded database offers the new release less than a fresh one does."""
     for change in changed_definitions(fresh, upgraded):
         if change.level == "failure":
@@ -128,7 +128,7 @@ def missed_changes(fresh: Schema, upgraded: Schema) -> Iterator[Finding]:
         yield _finding("differs", change.name.partition(" ")[2], problem, is_warning=True)
 
 
-def lost_rows(before: Schema, after: Schema) -> Iterator[Finding]:
+def lost_rows(before: Schema, after: Schema) -> Iterator[Incompatibility]:
     """Compare the numbers of rows. Losing only some is a warning, since they may be duplicates."""
     for name, old in before.tables.items():
         left = after.tables.get(name, old).rows
