@@ -132,9 +132,7 @@ class MastershipConfig(Struct, frozen=True):
 class NodeCore:
     """All logic of one node, as a state machine that turns inputs into effects.
 
-    Inputs are events such as a reply of the store or a fired timer. Effects are actions for the
-    caller to carry out, such as sending a request or saving to disk. The node's public attributes
-    may be read, but not written.
+    The node's public attributes may be read, but not written.
     """
 
     config: NodeConfig
@@ -565,11 +563,7 @@ class NodeCore:
     def _member_removed(
         self, now: float, broadcast: MemberExcluded | MemberReplaced
     ) -> list[Effect]:
-        """Handle the broadcast that a member was excluded, or replaced by a newer process.
-
-        If that member is this node, it stops operating after an exclusion. After a replacement, it
-        asks the store whether it is still registered.
-        """
+        """Handle the broadcast that a member was excluded, or replaced by a newer process."""
         node_id, incarnation = broadcast.id, broadcast.incarnation
         if isinstance(broadcast, MemberReplaced):
             return self.session.receive_replacement(now, node_id, incarnation)
@@ -623,11 +617,7 @@ class NodeCore:
                 assert_never(timer)
 
     def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
-        """Pass changes of this node's state or cluster record on to its gossip.
-
-        Gossip spreads both directly from node to node, without the store. If the node has stopped,
-        gossip tells the other nodes so.
-        """
+        """Pass changes of this node's state or cluster record on to its gossip."""
         membership, me, process = self.membership, gossip.me, self.membership.process
         if membership.state is NodeState.STOPPED and not membership.registered:
             return gossip.leave(now)

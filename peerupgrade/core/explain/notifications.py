@@ -80,9 +80,8 @@ def new_changes(
 ) -> list[Notification]:
     """Return notifications for the history entries that were not sent yet, oldest first.
 
-    `history` has the newest entry first, and only the kinds in `events` are included. `notified` is
-    the store's notes on which notifications were sent. If these name no history entry yet, only the
-    entries of the last minute count.
+    `history` has the newest entry first, and only the kinds in `events` are included. If `notified`
+    names no history entry yet, only the entries of the last minute count.
     """
     position, unsent = notified.get(POSITION), []
     for entry, earlier in zip_longest(history, history[1:]):
@@ -163,18 +162,14 @@ def new_blockers(
 def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:
     """Return the keys in `notified` of blockers that have ended.
 
-    `notified` is the store's notes on which notifications were sent. Removing these keys from it
-    lets operators be notified again if the blockers return.
+    Removing these keys lets operators be notified again if the blockers return.
     """
     gone = notified.keys() - _waiting(blockers).keys() - {POSITION}
     return {key for key in gone if not key.startswith(_FAILED)}
 
 
 def failure_note(notification: Notification, why: str = "") -> Notified:
-    """Return the note for the store that a notification has failed and must be repeated.
-
-    `why` is the reason that the delivery failed.
-    """
+    """Return the note for the store that a notification has failed and must be repeated."""
     failed = {**msgspec.structs.asdict(notification), "why": why}
     return {f"{_FAILED}{notification.id}": msgspec.json.encode(failed).decode()}
 
@@ -187,10 +182,7 @@ def failed_notifications(notified: Notified) -> list[Notification]:
 
 
 def refusals(notified: Notified) -> list[str]:
-    """Return the reason that the receiver gave for each notification that was not delivered.
-
-    `notified` is the store's notes on which notifications were sent, and which have failed.
-    """
+    """Return the reason that the receiver gave for each notification that was not delivered."""
     failed = (text for key, text in notified.items() if key.startswith(_FAILED))
     return [msgspec.json.decode(text, type=dict[str, Any]).get("why", "") for text in failed]
 

@@ -88,11 +88,7 @@ class RaiseWatch:
         return self._timeline(now_s, floor) if self._confirmed_s else None
 
     def floor_acknowledged(self, now_s: float, name: str, revision: int) -> None:
-        """Note when a member has acknowledged that the acting version is about to rise.
-
-        `revision` is that of the cluster record that the member has acknowledged. It counts only if
-        it is not older than the record that announced the rise.
-        """
+        """Note when a member has acknowledged that the acting version is about to rise."""
         if self._floor is not None and revision >= self._floor.floor_revision:
             # If the raise was sent ahead, the master hears of it before the last acknowledgement.
             self._acknowledged_s.setdefault(name, self._raised_s or now_s)

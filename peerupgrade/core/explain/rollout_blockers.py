@@ -164,11 +164,6 @@ def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
 
 
 def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
-    """Yield the blockers about members that get a rollout's release ready.
-
-    Each member whose preparation has failed gets its own blocker. All that are still busy share
-    one.
-    """
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
         member = snapshot.members[turn.node]
@@ -205,11 +200,6 @@ def _is_unverified(member: Member) -> bool:
 
 
 def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:
-    """Yield the blocker that says that the rollout is paused.
-
-    Nothing is yielded if the rollout is not paused, or if a member has caused the pause and has a
-    blocker of its own.
-    """
     pause = rollout.pause
     if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
         return

@@ -44,10 +44,7 @@ _REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated
 
 
 def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> list[Blocker]:
-    """Return every reason in the store's state why an upgrade or rollout has not finished.
-
-    The list is empty if nothing is unfinished. `now_ms` is the time on the store's clock.
-    """
+    """Return every reason in the store's state why an upgrade or rollout has not finished."""
     if not has_rollout(snapshot) or not snapshot.verified:
         return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
     record, rollout = snapshot.record, snapshot.record.rollout
@@ -95,11 +92,7 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
 
 
 def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
-    """Return the blockers, with three kinds added that can exist even without an upgrade.
-
-    These are members that are still drained, contractions that came too early or still wait, and
-    a decision of the master that the store keeps refusing.
-    """
+    """Return the blockers, together with those that can exist even without an upgrade."""
     extended, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:
         early = groups.members_where(snapshot, _has_contracted_early)

@@ -121,11 +121,7 @@ class Detector:
         return probe.target, Verdict.SUSPECT
 
     def probe_answered(self, now: float, target: str, sequence: int) -> None:
-        """Note that a node has answered the current ping, and update its round-trip time.
-
-        The answer is ignored unless `target` and the number `sequence` are those of the current
-        ping.
-        """
+        """Note that a node has answered the current ping, and update its round-trip time."""
         probe = self._probe
         if probe is None or (probe.target, probe.sequence) != (target, sequence):
             return
@@ -195,8 +191,6 @@ class Detector:
         """If this node's own timer is late, drop the current ping and give suspects more time.
 
         The node may have been paused, so answers may have arrived that it has not read yet.
-        Suspects are nodes that have missed a ping, and count as failed unless they soon prove
-        alive.
         """
         if self._due_s is None or now <= self._due_s + _LATE * self.interval_s:  # mutant: slow
             return

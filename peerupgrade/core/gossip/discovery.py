@@ -51,11 +51,7 @@ class Discovery:
         self.is_introduced, self._is_searching = True, False
 
     def request_seeds(self, now: float, node_id: str, rng: Rng) -> list[Effect]:
-        """Ask the store for the addresses of other members, if it is time to.
-
-        `node_id` is this node's own name. The result is empty if the search for other nodes has
-        ended, or if the last request was only a moment ago.
-        """
+        """Ask the store for the addresses of other members, if it is time to."""
         if not self._is_due(now) or self._searches >= _SEARCHES_MAX:
             return []
         self._search_not_before_s = now + _SEARCH_S
@@ -79,8 +75,7 @@ class Discovery:
     def found_addresses(self, now: float, reply: Reply) -> tuple[str, ...]:
         """Return the gossip addresses to try: the configured ones, and those from the store.
 
-        `reply` is the store's answer to the request for other members' addresses. The search ends
-        if neither source has any, because nodes that join later will find this one.
+        The search ends if neither source has any, because nodes that join later will find this one.
         """
         seeds = reply.addresses if isinstance(reply, SeedsFound) else None
         if seeds == () and not self.join:

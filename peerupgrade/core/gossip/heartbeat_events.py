@@ -12,8 +12,7 @@ from peerupgrade.core.model.events import EventName
 def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
     """Return the log events for news about another node, such as that it has failed.
 
-    `before` and `after` are that node's states as learned by gossip. `before` is None if the node
-    was unknown.
+    `before` is None if the node was unknown.
     """
     name, installed = after.id, f"installed {after.installed}"
     if before is None:

@@ -81,8 +81,8 @@ class GossipConfig(Struct, frozen=True):
 class Gossip:
     """The gossip of one node: exchanges packets with others to learn who is reachable.
 
-    It pings other nodes, and passes on their states and new cluster records. `me` is the state that
-    the node publishes about itself, or None before the store has first admitted it.
+    `me` is the state that the node publishes about itself, or None before the store has first
+    admitted it.
     """
 
     config: GossipConfig
@@ -233,7 +233,7 @@ class Gossip:
     def ask_peers(self, node_id: str) -> list[Effect]:
         """Ask the nodes at the configured gossip addresses for their cluster record.
 
-        A node does this before the store has admitted it. `node_id` is this node's own name.
+        A node does this before the store has admitted it.
         """
         question = Table(node_id, Digest(), (), None, self.config.address)
         return [SendPacket(to, question) for to in self.config.join if to != self.config.address]
@@ -322,11 +322,7 @@ class Gossip:
         return effects
 
     def replied(self, now: float, reply: Reply) -> list[Effect]:
-        """Introduce this node to the members whose addresses the store has returned.
-
-        This node sends the states of all nodes that it knows to those addresses, and to the ones in
-        its settings.
-        """
+        """Introduce this node to the members whose addresses the store has returned."""
         if self.me is None:
             return []
         return self._introduce(self.discovery.found_addresses(now, reply))
@@ -350,10 +346,7 @@ class Gossip:
         return effects + self._apply_heartbeats(now, map(_assumed, silent), spreads=True)
 
     def probe(self, now: float) -> list[Effect]:
-        """Ping the next node, or suspect one that has not answered, when the probe timer fires.
-
-        A suspected node counts as failed unless it soon proves to be alive.
-        """
+        """Ping the next node, or suspect one that has not answered, when the probe timer fires."""
         effects: list[Effect] = []
         others = self._others
         action = self.detector.next_action(now, others)
@@ -627,7 +620,6 @@ class Gossip:
         return [self.timers.set(Timer.RELAY, now + self.rng.uniform(0.5, 1.0) * _RELAY_S)]
 
     def _draw(self, ids: Sequence[str], count: int) -> list[str]:
-        """Draw up to `count` different ids at random."""
         drawn: dict[str, None] = {}
         while len(drawn) < min(count, len(ids)):
             drawn[ids[self.rng.getrandbits(32) % len(ids)]] = None
@@ -666,10 +658,7 @@ class Gossip:
         news: tuple[Heartbeat, ...],
         record: ClusterRecord | None,
     ) -> list[Effect]:
-        """Send news to groups of nodes through the first node of each, which forwards the packet.
-
-        `ranges` has the first and the last name of each group.
-        """
+        """Send news to groups of nodes through the first node of each, which forwards it."""
         known = self.roster.heartbeats
         return [
             SendPacket(known[relay].address, Update(self._id, self._digest, news, record, until))

@@ -16,11 +16,7 @@ class PingRelay:
     _requests: dict[int, tuple[str, int]] = field(default_factory=dict)
 
     def add(self, address: str, sequence: int) -> int:
-        """Remember another node's request for a ping, and return the number of the ping to send.
-
-        `address` and `sequence` are those of the requesting node, and are needed to forward the
-        answer.
-        """
+        """Remember another node's request for a ping, and return the number of the ping to send."""
         while len(self._requests) >= _REQUESTS_MAX:
             del self._requests[next(iter(self._requests))]
         self._last_sequence += 1

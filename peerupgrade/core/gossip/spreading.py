@@ -26,8 +26,7 @@ _RELAYS = 8
 class Queue:
     """The news that this node still has to forward by gossip, and how many more times.
 
-    The news is the states of nodes (heartbeats) and the latest cluster record. A newer state of a
-    node replaces the older state.
+    A newer state of a node replaces the older state.
     """
 
     _copies: dict[str, int] = field(default_factory=dict)  # id -> remaining transmissions

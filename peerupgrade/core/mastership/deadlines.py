@@ -27,10 +27,8 @@ from peerupgrade.core.rollout.timing import (
 def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | None:
     """Return when the master must next make a decision even if nothing changes until then.
 
-    That is the earliest end of any timed wait: an operator's hold on the acting version, a freeze,
-    the wait for members after the store lost writes, a lease, or a waiting time of a rollout. The
-    result is None if there is none. All times are on the store's clock. `since_ms` is when this
-    master first read the store, or noticed a jump of that clock.
+    The result is None if no timed wait is running. All times are on the store's clock. `since_ms`
+    is when this master first read the store, or noticed a jump of that clock.
     """
     record = snapshot.record
     moments = [snapshot.quarantine_until_ms, soaks_until_ms(snapshot)]

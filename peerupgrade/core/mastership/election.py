@@ -64,9 +64,8 @@ _SUCCESSOR_PAUSE_S = 5.0
 def validity_s(ttl_s: float, elapsed_s: float) -> float:
     """Return how many seconds the master's lock remains valid after a majority has granted it.
 
-    This is the formula of Redlock, which allows for clock drift. `ttl_s` was requested from every
-    lock server, and `elapsed_s` counts from before the first request. A result of 0 or less means
-    that the lock was not acquired.
+    This is the formula of Redlock, which allows for clock drift. A result of 0 or less means that
+    the lock was not acquired.
     """
     return ttl_s - elapsed_s - (ttl_s * _DRIFT_RATIO + _DRIFT_S)
 
@@ -79,8 +78,7 @@ def quorum(servers: int) -> int:
 def lock_timeout_s(ttl_s: float) -> float:
     """Return how many seconds to wait for one server's answer in the election of the master.
 
-    `ttl_s` is the lifetime of the master's lock. After an extension without an answer, there is
-    still time for a second one.
+    After an extension without an answer, there is still time for a second one.
     """
     return ttl_s / 4
 
@@ -94,19 +92,12 @@ def least_ttl_s(round_trip_s: float) -> float:
 
 
 def safety_margin_s(ttl_s: float) -> float:
-    """Return how many seconds before its lock expires a master steps down.
-
-    `ttl_s` is the lifetime of the lock by which the master holds its role.
-    """
+    """Return how many seconds before its lock expires a master steps down."""
     return max(0.050, ttl_s * 0.05)
 
 
 class ElectionPhase(StrEnum):
-    """How far this node is in becoming master.
-
-    It is waiting, asking servers for the master's lock, asking the store to accept it as master, or
-    holding that role.
-    """
+    """How far this node is in becoming master."""
 
     WAITING = "waiting"
     ACQUIRING = "acquiring"
@@ -118,9 +109,7 @@ class ElectionPhase(StrEnum):
 class Mastership:
     """One node's part in the election of the master.
 
-    The node competes for a lock that expires. It becomes master if a majority of the lock servers,
-    including the store, grant it. It then keeps extending the lock. `epoch` is 0 unless this node
-    is the master.
+    `epoch` is 0 unless this node is the master.
     """
 
     node_id: str
@@ -212,11 +201,7 @@ class Mastership:
         return [self._contend_after(now, wait_s)] if now >= self._yields_until_s else []
 
     def contend(self, now: float) -> list[Effect]:
-        """Try to become master: request the lock from all servers, with a new token.
-
-        The lock is the one that makes its holder master, and the token is a random value that
-        identifies this attempt.
-        """
+        """Try to become master: request the lock from all servers, with a new token."""
         if self.phase is not ElectionPhase.WAITING or not self.eligible:
             return []
         self.phase = ElectionPhase.ACQUIRING
@@ -227,8 +212,7 @@ class Mastership:
     def lock_replied(self, now: float, server: int, round_: int, reply: LockReply) -> list[Effect]:
         """Count one lock server's reply to a request to take or extend the master's lock.
 
-        Each such request goes to all lock servers, and `round_` is its number. The node acts as
-        soon as it is clear whether a majority has granted the request.
+        The node acts as soon as it is clear whether a majority has granted the request.
         """
         self.epoch_known = max(self.epoch_known, reply.epoch)
         if round_ != self._round:
@@ -266,8 +250,7 @@ class Mastership:
     def extend(self, now: float) -> list[Effect]:
         """Extend the lock by which this node is master, or is about to be.
 
-        The request goes to all lock servers. The store then broadcasts a heartbeat, which tells the
-        other nodes that the master is alive.
+        The store then broadcasts a heartbeat, which tells the other nodes that the master is alive.
         """
         if not self._has_lock:
             return []

@@ -55,11 +55,7 @@ def next_exclusion(snapshot: Snapshot, now_ms: int, since_ms: int) -> Exclude | 
 
 
 def exclusion_times_ms(snapshot: Snapshot, since_ms: int) -> list[int]:
-    """Return the times at which members can be excluded unless they renew their leases.
-
-    The times are on the store's clock. Each member gets a full lease after `since_ms`, when this
-    master first read the store or noticed a jump of that clock.
-    """
+    """Return the times at which members can be excluded unless they renew their leases."""
     return [due_ms for _, due_ms in _due(snapshot, since_ms)] if snapshot.verified else []
 
 

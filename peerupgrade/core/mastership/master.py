@@ -168,9 +168,8 @@ class Master:
     def begin(self, now: float, epoch: int, token: str, durable: bool) -> list[Effect]:
         """Start working as master: subscribe to the changes of members, then read the store.
 
-        If the subscription fails, the master polls the store. `epoch` is this master's number, and
-        `token` proves that it holds the master's lock. `durable` says whether the store's replicas
-        have confirmed the write that made this node master.
+        If the subscription fails, the master polls the store. `durable` says whether the store's
+        replicas have confirmed the write that made this node master.
         """
         self._advance(Event.ELECTED)
         self.epoch, self._token, self._durable = epoch, token, durable
@@ -418,11 +417,7 @@ class Master:
     # --- deciding ---------------------------------------------------------------------------------
 
     def decide(self, now: float) -> list[Effect]:
-        """Make the master's next decision and send it to the store, or wait for a change.
-
-        A decision is a step such as raising the acting version, upgrading the next node, or
-        excluding a member whose lease has ended.
-        """
+        """Make the master's next decision and send it to the store, or wait for a change."""
         self._awaited = None
         if self.state is State.MUST_READ:
             return self._read(now)

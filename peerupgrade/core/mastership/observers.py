@@ -16,8 +16,7 @@ from peerupgrade.core.model.versions import Version
 def may_elect_observer(state: Snapshot | View | None, installed: Version | None) -> bool:
     """True while the cluster needs a master so badly that even an observer may be elected.
 
-    An observer is a node, such as a shell, that normally only follows the acting version. It may be
-    master while a new cluster has no acting version yet, while the store may have lost writes,
+    That is so while a new cluster has no acting version yet, while the store may have lost writes,
     during a downgrade, and to withdraw a raise that shuts out the release `installed` (R59).
     """
     record = state.record if state is not None else None

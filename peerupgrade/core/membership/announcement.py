@@ -33,11 +33,7 @@ class Announcement(Struct, frozen=True):
     at_s: float
 
     def is_of(self, record: ClusterRecord) -> bool:
-        """True if `record` is the one in which the master announced the acknowledged rise.
-
-        The rise is that of the acting version. Records are compared by their revision and their
-        epoch.
-        """
+        """True if `record` is the one in which the master announced the acknowledged rise."""
         return record.revision == self.revision and record.epoch == self.epoch
 
     def is_overdue(self, now_s: float) -> bool:

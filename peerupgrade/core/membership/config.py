@@ -84,10 +84,7 @@ class NodeConfig(Struct, frozen=True):
 
     @property
     def hooks_announced(self) -> Mapping[str, tuple[Version, ...]]:
-        """The versions for which this node has hooks, as it reports them to the store.
-
-        They are listed by phase: before or after the acting version rises.
-        """
+        """The versions for which this node has hooks, as it reports them to the store."""
         announced = {
             str(phase): tuple(sorted(versions))
             for phase, versions in self.steps.items()

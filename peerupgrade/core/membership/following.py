@@ -50,11 +50,7 @@ _FROM_PEER = "the store has not confirmed it since its start; it uses the last k
 
 
 class Follower:
-    """The part of a node that keeps the store, the node's disk and its program in step.
-
-    It sends the next request to the store, saves newer cluster records, and switches the program to
-    the acting version in those records.
-    """
+    """The part of a node that keeps the store, the node's disk and its program in step."""
 
     def __init__(self, membership: Membership) -> None:
         self._own = membership
@@ -62,11 +58,7 @@ class Follower:
     # --- the next request -------------------------------------------------------------------------
 
     def request_next(self, now: float) -> list[Effect]:
-        """Send the next request that keeps the store up to date, unless one is in progress.
-
-        The request reads the cluster record, registers this node, or reports its state. The result
-        may instead save to disk first or set a timer, and is empty if nothing is due.
-        """
+        """Send the next request that keeps the store up to date, unless one is in progress."""
         own = self._own
         if own.calls.is_busy or not own.persisted_state.token or own.disk.blocks_requests:
             return []
@@ -116,8 +108,7 @@ class Follower:
     def saved(self, now: float, state: PersistedState) -> list[Effect]:
         """Continue after the node's state was saved: switch versions if due, and tell the store.
 
-        `state` is what has reached the disk. Nothing happens if a newer state is being saved by
-        now.
+        Nothing happens if a newer state is being saved by now.
         """
         own = self._own
         if state != own.disk.wanted:
@@ -176,11 +167,7 @@ class Follower:
         return SendToMaster(FloorAcknowledged(self._own.config.id, self._own.incarnation, *floor))
 
     def with_admission(self, incarnation: int, token: str) -> PersistedState:
-        """Return the node's state to save, with the facts of its admission added.
-
-        These are the number of the node's registration (incarnation), the random token with which
-        it was admitted, the address of the store that admitted it, and its oldest release.
-        """
+        """Return the node's state to save, with the facts of its admission added."""
         own = self._own
         state, installed = own.disk.newest, own.config.installed
         if token != state.admitted_token:  # a process that only attaches again has missed no raise
@@ -241,9 +228,7 @@ class Follower:
     def prepare_unconfirmed(self) -> list[Effect]:
         """Switch the program to the last known acting version while the store is unavailable.
 
-        This lets the program run before the store has admitted the node. The version comes from the
-        node's disk, or from another node. Nothing happens unless the node is allowed to start its
-        program without the store's confirmation.
+        This lets the program run before the store has admitted the node.
         """
         own = self._own
         record, last = (own.persisted_state.record or own.peer_record, own.switch.last)
@@ -259,8 +244,7 @@ class Follower:
     def switched(self, now: float, attempt: int) -> list[Effect]:
         """Operate at the new acting version, because the program's callbacks for it have succeeded.
 
-        `attempt` is the number of the switch that ran them. Results of earlier switches are
-        ignored.
+        Results of earlier switches are ignored.
         """
         own = self._own
         if not own.switch.is_current(attempt):
@@ -288,7 +272,6 @@ class Follower:
         """Handle a failure of the program's callbacks for a new acting version.
 
         The node keeps its previous version, reports the error, and schedules another attempt.
-        `attempt` is the number of the failed switch; results of earlier switches are ignored.
         """
         own = self._own
         if not own.switch.is_current(attempt):
@@ -317,10 +300,7 @@ class Follower:
         return self.request_next(now) if self._own.switch.end_drain(attempt) else []
 
     def still_running(self, now: float, attempt: int, operation: str) -> list[Effect]:
-        """Tell the store which long-running operation delays this node's switch of versions.
-
-        Nothing happens unless `attempt` is the number of the latest switch.
-        """
+        """Tell the store which long-running operation delays this node's switch of versions."""
         own = self._own
         if attempt != own.switch.attempt or not own.switch.draining:
             return []

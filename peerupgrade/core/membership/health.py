@@ -63,11 +63,7 @@ class Supervision(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Prober:
-    """Decides whether the node's program is healthy, and has changes reported to the store.
-
-    The worst of three results counts: health probes, how long the program has been running, and
-    measurements such as the error rate after an upgrade ("checks").
-    """
+    """Decides whether the node's program is healthy, and has changes reported to the store."""
 
     probing: Probing | None
     membership: Membership
@@ -102,10 +98,7 @@ class Prober:
         return max(sources, default=None)
 
     def reset(self) -> list[Effect]:
-        """Forget the results of earlier health probes, because the program was replaced.
-
-        The result starts a new probe, if probes are configured.
-        """
+        """Forget the results of earlier health probes, because the program was replaced."""
         if self.probing is None and self.supervision is None:
             return []
         self._failures = self._successes = self.exits = 0
@@ -138,7 +131,7 @@ class Prober:
     def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
         """Record the result of a health probe of the program; `error` is "" if it succeeded.
 
-        `call` is the number of the probe. Answers to earlier probes are ignored.
+        Answers to earlier probes are ignored.
         """
         probing = self.probing
         # mutant: health late
@@ -154,7 +147,6 @@ class Prober:
     def _add_answer(self, probing: Probing, *, passed: bool) -> None:
         """Add the result of a probe to the sliding window that detects a flapping program.
 
-        A flapping program is one whose health probes keep alternating between success and failure.
         An outage, however many probes it lasts, counts as one failure. Failures while the program
         is starting do not count.
         """
@@ -253,7 +245,7 @@ class Prober:
     def judged(self, now: float, state: HealthState, note: str) -> list[Effect]:
         """Record the health that the checks of a rollout have found after this node's upgrade.
 
-        Checks are measurements such as the error rate. `note` says why the program is not healthy.
+        `note` says why the program is not healthy.
         """
         self._judged = (state, note)
         if self.membership.health is None:  # nothing else tells whether the program is healthy
@@ -276,11 +268,7 @@ class Prober:
         return self.newest_note(now) == _DRAINED
 
     def _current_health(self, now: float) -> Health:
-        """Return the program's health: the worst result of its uptime, probes and checks.
-
-        Probes test whether the program responds. Checks are measurements, such as the error rate,
-        that follow an upgrade.
-        """
+        """Return the program's health: the worst result of its uptime, probes and checks."""
         results = [self._program_health(now), self._judged]
         if self.probing is not None:
             results.append((self._probe_state, self._probe_note))
@@ -311,10 +299,7 @@ class Prober:
     def _is_worth_reporting(self, now: float, known: Health, health: Health) -> bool:
         """True if a change in the details of a program's health should be sent to the store.
 
-        `known` is the health that was last reported, and `health` is the present one. The details
-        are the note that explains the health, and the number of restarts. Call this only if the
-        state itself, such as healthy or unhealthy, is unchanged. Changed details of a program that
-        is not healthy are sent only from time to time.
+        Changed details of a program that is not healthy are sent only from time to time.
         """
         same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:

@@ -66,11 +66,7 @@ class NodeState(StrEnum):
 
 @dataclass(slots=True)
 class Membership:
-    """What a node knows about its own membership.
-
-    That includes its state on disk, the store's last reply, its lease, and the version that its
-    program behaves as.
-    """
+    """What a node knows about its own membership."""
 
     config: NodeConfig
     disk: Persistence
@@ -140,10 +136,7 @@ class Membership:
 
     @property
     def is_in_upgrade(self) -> bool:
-        """True in the steps of its upgrade in which the node must not serve (R26).
-
-        These include installing the release and restarting the program.
-        """
+        """True in the steps of its upgrade in which the node must not serve (R26)."""
         progress = self.disk.newest.turn_progress
         return progress is not None and progress.is_out_of_service
 
@@ -247,10 +240,7 @@ class Membership:
 
     @property
     def record(self) -> ClusterRecord | None:
-        """The cluster record on the node's disk, or else the one that it read from the store.
-
-        The result is None if the node knows neither.
-        """
+        """The cluster record on the node's disk, or else the one that it read from the store."""
         return self.persisted_state.record or (self.view.record if self.view else None)
 
     @property
@@ -267,9 +257,7 @@ class Membership:
 
         A node with an older record is sent the newer one. A serving member uses the record on its
         disk. Any other node does not save records, so it uses the newest one that it knows, and
-        thus still learns of newer ones to show to operators. The result is None if there is no
-        record, or if a node that does not serve knows only a record that it cannot trust, such as
-        one from before the store lost writes.
+        thus still learns of newer ones to show to operators.
         """
         if self.registration.member_state is MembershipState.SERVING:
             return self.persisted_state.record
@@ -375,10 +363,7 @@ class Membership:
         return self.switch.stop(reason)
 
     def clone(self, rng: Rng, timers: Timers) -> Membership:
-        """Return a copy of the node's membership state, so that a test can try other events on it.
-
-        The copy uses the given `rng` and `timers`, and does not affect the original.
-        """
+        """Return an independent copy, so that the simulator can try other events on it."""
         clone = copy(self)
         clone.rng, clone.timers = rng, timers
         clone.lease, clone.switch, clone.disk = (

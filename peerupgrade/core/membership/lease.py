@@ -41,10 +41,7 @@ class Lease:
         self.returns_until_s = now + RETURN_S
 
     def has_lapsed(self, now: float) -> bool:
-        """True once the node's membership has run out, so that it must stop serving.
-
-        The result is always false for a node without a lease.
-        """
+        """True once the node's membership has run out, so that it must stop serving."""
         return bool(self.duration_s) and now >= self.deadline_s
 
     def set_timers(self, now: float) -> list[Effect]:

@@ -67,10 +67,7 @@ class Persistence:
             self.next_record = record
 
     def take_next_record(self) -> ClusterRecord | None:
-        """Return and forget the cluster record that arrived while the node was saving to disk.
-
-        The result is None if none has arrived.
-        """
+        """Return and forget the cluster record that arrived while the node was saving to disk."""
         record, self.next_record = self.next_record, None
         return record
 
@@ -105,9 +102,9 @@ class Persistence:
     def adopt_token(self, token: str) -> list[Effect]:
         """Save to disk that the store has admitted this node under the token of an earlier start.
 
-        A token is a random secret that identifies one start of a node. A request to join from an
-        earlier start can reach the store late, and register the node under the earlier token. The
-        node then needs that token to prove that the member's name is its own.
+        A request to join from an earlier start can reach the store late, and register the node
+        under the earlier token. The node then needs that token to prove that the member's name is
+        its own.
         """
         state = self.newest
         return self.save(
@@ -118,8 +115,7 @@ class Persistence:
 def _with_earlier(state: PersistedState, token: str) -> tuple[str, ...]:
     """Return the node's list of earlier tokens with `token` added in front, and the oldest cut.
 
-    A token is a random secret that identifies one start of the node to the store. Several are kept,
-    because after a failover the store may know only an older one.
+    Several are kept, because after a failover the store may know only an older one.
     """
     older = [earlier for earlier in state.earlier_tokens if earlier != token]
     return tuple(filter(None, (token, *older)))[:EARLIER_TOKENS]

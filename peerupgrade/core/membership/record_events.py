@@ -11,11 +11,7 @@ from peerupgrade.core.model.record import ClusterRecord
 
 
 def record_events(before: ClusterRecord | None, after: ClusterRecord | None) -> list[Emit]:
-    """Return the events for the log that describe the change between two cluster records.
-
-    Examples are a new master, or a new acting version. The list is empty if either record is None,
-    or if `after` is not the later one.
-    """
+    """Return the events for the log that describe the change between two cluster records."""
     if after is None or before is None or after.order <= before.order:
         return []
     return [*_before_the_switch(before, after), *_from_the_switch_on(before, after)]

@@ -158,10 +158,8 @@ class Registration:
     ) -> bool:
         """Note that the store has admitted the node; return True for a new registration.
 
-        The result is False if the store has only renewed an existing registration, for example with
-        other versions. `config` is the node's current configuration, and `incarnation` is the
-        number of the registration on its disk. `in_upgrade` says that the node is in the middle of
-        its upgrade, so it stays out of service although it was admitted (R26).
+        `in_upgrade` says that the node is in the middle of its upgrade, so it stays out of service
+        although it was admitted (R26).
         """
         record = reply.view.record
         assert record is not None
@@ -188,10 +186,8 @@ class Registration:
     def attached(self, member: Member, view: View) -> bool:
         """Note that the store has answered the upload of the state on this node's disk.
 
-        A node uploads that state when the store may have lost writes. `member` is how the node
-        described itself in the upload, and `view` has the store's cluster record. The result is
-        True if the upload has registered the node, and False if the store was already trusted again
-        and did not need the upload.
+        The result is True if the upload has registered the node, and False if the store was already
+        trusted again and did not need the upload.
         """
         self.attached_in = self.confirmed = view.verification
         if view.verified:
@@ -238,8 +234,6 @@ class Registration:
         """Return the request that the store needs next from this node; None if it is up to date.
 
         `Wait` means to check again later, and `Stray` that the node's cluster is in another store.
-        `view` is the store's latest reply, and `number` is the sequence number for the request.
-        `rng` draws the id of a new cluster.
         """
         self.has_gone_away = False
         record, saved = view.record, facts.saved.record
@@ -271,8 +265,7 @@ class Registration:
         """Return the final request of a stopping node; None if the node is not registered.
 
         With `leave`, the node leaves the cluster. Otherwise it stays a member, and is marked as
-        away. `generation` is the id of the cluster, and `number` is the sequence number for the
-        request.
+        away.
         """
         if not self.registered:
             return None
@@ -293,7 +286,7 @@ class Registration:
         """True if this node need not upload its saved state to a store that may have lost writes.
 
         Either the node has already sent that state, or the store has refused the upload and has not
-        changed since. `view` is the store's latest reply.
+        changed since.
         """
         attached = self.attached_in == view.verification != 0
         lost = view.verified  # the store claims to be complete, but knows less than this node
@@ -309,10 +302,7 @@ class Registration:
         return Attach(self._member(facts, number), saved, quarantine_ms, config.scheme)
 
     def _member(self, facts: NodeFacts, number: int) -> Member:
-        """Describe this node as a member, for a store that may have lost its registration.
-
-        `number` is the sequence number of the request that carries the description.
-        """
+        """Describe this node as a member, for a store that may have lost its registration."""
         serves = self.registered and self.member_state is not MembershipState.STANDBY
         operates = serves and facts.operating is not None and not facts.draining
         saved = facts.saved.record
@@ -340,10 +330,7 @@ class Registration:
         return make_report(facts.config, facts.saved.incarnation, record.generation, due, number)
 
     def _due_report(self, facts: NodeFacts, record: ClusterRecord) -> Reported:
-        """Return the state that the store should have of this node now.
-
-        It equals the last report if nothing has changed.
-        """
+        """Return the state that the store should have of this node now."""
         reported, saved = self.reported, facts.saved.record
         due = Reported(  # mutant: R31a
             self.member_state,
@@ -402,7 +389,6 @@ def record_mark(view: View) -> RecordMark:
     """Return a value that changes whenever the cluster record or the store's process changes.
 
     A node compares these values, so that it repeats a refused request only after such a change.
-    `view` is the store's latest reply.
     """
     if view.record is None:
         return NO_MARK

@@ -32,8 +32,7 @@ _HARMLESS_RULES = ("", Rule.FORMING, Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
 def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
     """Return the versions that a request starting now must follow; None if none may start.
 
-    The result has the version to behave as, and the next version if that is on for a trial. It is
-    None if the node is out of service, or must not serve without the store's confirmation.
+    None means that the node is out of service, or must not serve without the store's confirmation.
     """
     if membership.operating is not None and not membership.lease.has_lapsed(now):
         return Behaviour(membership.operating, membership.provisional)

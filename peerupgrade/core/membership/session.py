@@ -50,9 +50,7 @@ class Session:
     """Keeps a node registered in the store, and its program at the acting version.
 
     It joins the cluster, renews the node's lease, reports the node's state, and stops the node from
-    serving if its membership ends. Its methods handle events, such as a newly installed release or
-    a reply of the store. They return what the node must do then, such as sending a request or
-    saving its state.
+    serving if its membership ends.
     """
 
     def __init__(self, membership: Membership) -> None:
@@ -109,8 +107,8 @@ class Session:
     def receive_peer_record(self, record: ClusterRecord) -> list[Effect]:
         """Learn the acting version from another node, because the store does not answer (R53).
 
-        `record` is that node's cluster record. The program may then run at the acting version in
-        that record before the store has admitted this node.
+        The program may then run at the acting version in that record before the store has admitted
+        this node.
         """
         return self.follower.prepare_unconfirmed() if self._keep_peer_record(record) else []
 
@@ -124,8 +122,7 @@ class Session:
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
         """Suspend this node if a broadcast says that it was excluded from the cluster.
 
-        The broadcast names a member and the number of its registration (`incarnation`); both must
-        be this node's. An excluded registration never operates again (S8).
+        An excluded registration never operates again (S8).
         """
         own = self._own
         if (
@@ -159,11 +156,7 @@ class Session:
         return self.follower.request_next(now)
 
     def installed_changed(self, now: float, found: InstalledChanged) -> list[Effect]:
-        """Handle newly installed software: ask the store to admit the node with its versions.
-
-        If the node must not operate with the new software before that admission, it is suspended
-        first.
-        """
+        """Handle newly installed software: ask the store to admit the node with its versions."""
         own = self._own
         installed, lowest, before = found.installed, found.lowest, own.config
         scheme = found.scheme or before.scheme
@@ -329,7 +322,6 @@ class Session:
         return left_behind + effects + lease + self.follower.request_next(now)
 
     def _update_view(self, reply: Reply) -> None:
-        """Remember the cluster record that came with a reply, as the latest state of the store."""
         own = self._own
         match reply:
             case View():
@@ -424,10 +416,7 @@ class Session:
         return effects + disk.save(self.follower.with_record(state, record))
 
     def _enter_standby(self, rule: str, record: ClusterRecord) -> list[Effect]:
-        """Stop operating, because the store has registered the node but does not let it serve.
-
-        `rule` names the reason. If that concerns the node's versions, it is logged once.
-        """
+        """Stop operating, because the store has registered the node but does not let it serve."""
         own = self._own
         announced = own.state is NodeState.STANDBY and own.rule == rule
         effects = own.suspend(NodeState.STANDBY, rule_text(rule), rule)

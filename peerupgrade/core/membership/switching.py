@@ -77,10 +77,7 @@ class OperatingState:
         return Switch(version, self.previous, self.attempt)
 
     def is_current(self, attempt: int) -> bool:
-        """True if a result of the program's callbacks belongs to the switch that is running.
-
-        `attempt` is the number of the switch of versions that the result came from.
-        """
+        """True if a result of the program's callbacks belongs to the switch that is running."""
         return attempt == self.attempt and self.switching is not None
 
     def end_switch(self) -> Version:
@@ -116,8 +113,6 @@ class OperatingState:
     def behave(self, provisional: Version | None) -> list[Effect]:
         """Turn on the provisional behaviour of the next version, or with None turn it off.
 
-        During a rollout's trial period, the probation, the gates that the author has marked as
-        provisional open for that next version before the acting version rises, and may close again.
         Requests and jobs that began earlier keep their behaviour. The returned effect waits for
         them to end (R37); there is none if nothing changes.
         """
@@ -139,10 +134,7 @@ class OperatingState:
         return True
 
     def stop(self, reason: str) -> list[Effect]:
-        """Stop operating at any version, because the node is suspended or out of service.
-
-        The result tells the program to suspend its work, and is empty if it was not operating.
-        """
+        """Stop operating at any version, because the node is suspended or out of service."""
         if self.version is None:
             return []
         self.version, self.provisional, self.draining = None, None, False
@@ -153,9 +145,8 @@ class OperatingState:
 def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None:
     """Return the starting version of a version switch that must be repeated; or None.
 
-    A switch runs the program's callbacks. Callbacks that failed or were interrupted may have done
-    half of their work. So they run again, even if the node operates at the acting version by now
-    (R44).
+    Callbacks that failed or were interrupted may have done half of their work. So they run again,
+    even if the node operates at the acting version by now (R44).
     """
     if state.record is None or switch.version is None or switch.version != state.record.acting:
         return None
@@ -220,14 +211,7 @@ def may_run_unconfirmed(
 def reason_to_stop(
     config: NodeConfig, record: ClusterRecord | None, *, operates: bool, supports_less: bool
 ) -> str:
-    """Explain why a node must stop until its new software is admitted; "" if it may go on.
-
-    Args:
-        config: The configuration with the versions that are installed now.
-        record: The cluster record on the node's disk.
-        operates: Whether the node operates, or is switching to another version.
-        supports_less: Whether the previous software supported older versions.
-    """
+    """Explain why a node must stop until its new software is admitted; "" if it may go on."""
     reason = incompatibility(config, record) if record is not None and operates else ""
     if reason:
         return reason

@@ -201,9 +201,7 @@ class MasterKnowledge(Struct, frozen=True):
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
     """Return the master's next change of the cluster's versions; None if none is possible.
 
-    Examples are to choose the first acting version, to raise it, or to record that all shared data
-    is converted. The module `blockers` explains what the master waits for if the result is None.
-    `now_ms` is the time on the store's clock.
+    The module `blockers` explains what the master waits for if the result is None.
     """
     record = snapshot.record
     if record is None:
@@ -328,9 +326,8 @@ def _continue_repartition(
 ) -> Decision | None:
     """Return the master's next decision in a change of the number of partitions (R39).
 
-    The partitions are those of the shared data. The decisions stop all writes, allow them again in
-    the new partitions, and end the change once all documents have moved. The result is None while
-    the master must wait.
+    The decisions stop all writes, allow them again in the new partitions, and end the change once
+    all documents have moved.
     """
     if record.is_moving:
         if not knowledge.moved:  # mutant: R39 complete
@@ -350,8 +347,7 @@ def _continue_repartition(
 def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     """Return the cluster record for a store that is trusted again after it may have lost writes.
 
-    Any progress that the lost writes may have made invalid is reset. An example is a running bake
-    time, the wait before the acting version rises.
+    Any progress that the lost writes may have made invalid is reset.
     """
     # The store may have lost a member with an older release (R50).
     record = replace(record, bake=None, level_bake=None, schema_bakes=())
@@ -428,7 +424,7 @@ def _continue_raise(
 
     The step gives the rise up if an operator's hold, a freeze or a rollout forbids it, if a member
     or an awaited node has an older release, if a newer one has superseded it, or if its bake time
-    has started over. The result is None while the master must wait.
+    has started over.
     """
     target, lowest = record.floor, lowest_installed(snapshot)
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor

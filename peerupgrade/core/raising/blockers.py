@@ -97,8 +97,7 @@ def raise_blockers(
 ) -> list[Blocker]:
     """Return everything that keeps the acting version from rising.
 
-    Each blocker describes one cause, such as a member that is out of service, and its remedy. An
-    empty list does not mean that the acting version will rise, because the members may have no
+    An empty list does not mean that the acting version will rise, because the members may have no
     newer release. Members in `excused` are not reported for being out of service.
     """
     away = groups.by_membership(snapshot).get(MembershipState.AWAY, frozenset())
@@ -352,11 +351,7 @@ def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -
 
 
 def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
-    """True if this member has yet to acknowledge that the acting version will rise (R19).
-
-    The master announces each rise first, and waits for all members to acknowledge it. The result is
-    false if no rise is announced.
-    """
+    """True if this member has yet to acknowledge that the acting version will rise (R19)."""
     return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
@@ -393,7 +388,6 @@ def unconfirmed_names(snapshot: Snapshot) -> frozenset[str]:
 
 
 def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterator[Blocker]:
-    """Yield a blocker for each of the candidates that has yet to confirm the acting version."""
     record = snapshot.record
     if record is None or record.acting is None:
         return
@@ -472,11 +466,7 @@ def conversion_blockers(
 
 
 def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return what delays the redistribution of shared data over other partitions (R39).
-
-    That is documents that have yet to move, partitions that do not answer, or members that have not
-    acknowledged the change. The list is empty if no such change is in progress.
-    """
+    """Return what delays the redistribution of shared data over other partitions (R39)."""
     record = snapshot.record
     change = record.repartition if record is not None else None
     if record is None or change is None:
@@ -516,10 +506,7 @@ def hold_ended(record: ClusterRecord, now_ms: int) -> bool:
 
 
 def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
-    """Return what prevents a new cluster from choosing its first acting version.
-
-    An example is that fewer nodes have joined than the cluster expects.
-    """
+    """Return what prevents a new cluster from choosing its first acting version."""
     record = snapshot.record
     if record is None:
         return [cluster.no_record()]

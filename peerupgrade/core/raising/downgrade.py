@@ -61,11 +61,7 @@ class Obstacle(Struct, frozen=True):
 
 
 def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
-    """Return everything that forbids lowering the acting version to `target`.
-
-    Examples are shared data in a newer format, or a migration that has run. The list is empty if
-    the downgrade is allowed.
-    """
+    """Return everything that forbids lowering the acting version to `target`."""
     if not is_formed(snapshot):
         return [
             Obstacle(
@@ -263,10 +259,7 @@ def _can_read(record: ClusterRecord, format_: str, target: Version) -> bool:
 
 
 class RequestDowngrade(Struct, frozen=True):
-    """An operator's command to lower the acting version, without installing other software.
-
-    `by` and `reason` go into the cluster's history.
-    """
+    """An operator's command to lower the acting version, without installing other software."""
 
     version: Version
     by: str
@@ -302,11 +295,7 @@ def requested_obstacles(record: ClusterRecord | None) -> list[Obstacle]:
 
 
 def check_obstacles(found: Sequence[Obstacle]) -> None:
-    """Refuse a downgrade if there are any obstacles to it.
-
-    Raises:
-        RefusedError: There are obstacles; the message lists all of them.
-    """
+    """Refuse a downgrade if there are any obstacles to it."""
     if found:
         raise RefusedError(
             "; ".join(obstacle.evidence for obstacle in found),

@@ -27,9 +27,8 @@ from peerupgrade.core.reasons.member_reasons import not_withdrawn
 def begin_probation(record: FormedRecord, snapshot: Snapshot, now_ms: int) -> ClusterRecord:
     """Return the cluster record with a probation of the next version begun.
 
-    During probation, members turn on that version's behaviour provisionally, before the acting
-    version rises. Documents must not be written in its newer formats, so that the older release can
-    still return.
+    Documents must not be written in that version's formats, so that the older release can still
+    return.
     """
     newer = {
         format_.text
@@ -49,19 +48,15 @@ def probation_ends_at_ms(record: ClusterRecord) -> int:
 
 
 def withdraw_probation(record: ClusterRecord) -> ClusterRecord:
-    """Return the cluster record with its probation cancelled.
-
-    During probation, the next version's behaviour is on provisionally, before the acting version
-    rises. Members that receive this record turn that behaviour off again.
-    """
+    """Return the cluster record with its probation cancelled."""
     return replace(record, probation=None, withdrawn_revision=record.revision + 1)
 
 
 def withdrawal_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return a blocker for each member that has not confirmed that a probation was cancelled.
 
-    During probation, the next version's behaviour is on provisionally. Older releases must not join
-    until every member has turned that behaviour off again (R37).
+    Older releases must not join until every member has turned the provisional behaviour off again
+    (R37).
     """
     record = snapshot.record
     if record is None or not record.is_raising or record.probation is not None:

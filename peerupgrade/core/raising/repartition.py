@@ -35,10 +35,7 @@ from peerupgrade.errors import ConfigError, RefusedError
 
 
 class ChangePartitions(Struct, frozen=True):
-    """An operator's command to spread the shared data over another number of partitions.
-
-    Each partition can be on a server of its own.
-    """
+    """An operator's command to spread the shared data over another number of partitions."""
 
     partitions: int
     by: str
@@ -48,12 +45,9 @@ class ChangePartitions(Struct, frozen=True):
 def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepartition:
     """Return the request to the store that announces another number of partitions.
 
-    Shared data is spread over partitions, each of which can be on its own server. The master then
-    moves the data to the new ones.
-
-    Raises:
-        ConfigError: The number is not between 1 and `PARTITIONS_MAX`.
-        RefusedError: The cluster has this number, or another change is in progress.
+    The master then moves the data to the new ones. Raises: ConfigError: The number is not between 1
+    and `PARTITIONS_MAX`. RefusedError: The cluster has this number, or another change is in
+    progress.
     """
     record, to = snapshot.record, command.partitions
     if not 1 <= to <= PARTITIONS_MAX:
