@@ -605,7 +605,7 @@ class NodeCore:
                     else []
                 )
                 if snapshot is not None and snapshot.verified:
-                    met += self.gossip.forget_strangers(now, snapshot.members)
+                    met += self.gossip.forget_non_members(now, snapshot.members)
                 return self.gossip.probe(now) + met
             case Timer.SUSPICION:
                 return self.gossip.expire_suspicions(now)

@@ -124,7 +124,7 @@ def test_a_failed_node_is_forgotten_once_it_has_moved_to_another_network():
     gossip = found(started(network="here"))
     gossip.roster.update(replace(OTHER, condition=Condition.FAILED))
     for place, condition in (("here", Condition.FAILED), ("there", Condition.LEFT)):
-        gossip.forget_strangers(2.0, {"b": member("b", gossip="127.0.0.1:1", loopback=place)})
+        gossip.forget_non_members(2.0, {"b": member("b", gossip="127.0.0.1:1", loopback=place)})
         assert gossip.roster.heartbeats["b"].condition is condition
 
 

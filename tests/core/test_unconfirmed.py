@@ -85,7 +85,7 @@ def test_the_program_of_a_member_runs_although_its_node_does_not_operate():
 def test_every_other_node_waits_for_the_store(before, after):
     bench = restarted(agent(**before).start().settle(), **after)
     assert not bench.membership.is_unconfirmed
-    assert not bench.membership.is_patient
+    assert not bench.membership.waits_for_store
 
 
 def test_an_embedded_node_starts_like_an_agent():
@@ -164,5 +164,5 @@ def test_a_newer_acting_version_ends_it():
 
 
 def test_an_agent_that_replaces_another_waits_without_limit():
-    assert agent(continues=True).membership.is_patient
-    assert not agent().membership.is_patient
+    assert agent(continues=True).membership.waits_for_store
+    assert not agent().membership.waits_for_store

@@ -203,7 +203,7 @@ def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> 
     pause = rollout.pause
     if pause is None or rollout.turn_of(pause.by) or rollout.preparation_of(pause.by):
         return
-    if pause.by in {member.id for member in _worse_now(snapshot, rollout, liveness)}:
+    if pause.by in {member.id for member in _failing_after_upgrade(snapshot, rollout, liveness)}:
         return
     if rollout.phase.goes_forward and pause.by in failed_bystanders(snapshot):
         return
@@ -286,7 +286,9 @@ def _unhealthy(
             yield reasons.sampling(blocker) if is_normal and not has_paused else blocker
 
 
-def _worse_now(snapshot: Snapshot, rollout: Rollout, liveness: Liveness) -> list[Member]:
+def _failing_after_upgrade(
+    snapshot: Snapshot, rollout: Rollout, liveness: Liveness
+) -> list[Member]:
     """Return the upgraded members that are unhealthy or unreachable at this moment.
 
     Resuming the rollout would not help while there are any.
@@ -305,7 +307,7 @@ def _unreachable_after(
     why_failed = {
         member.id: why for member, why in failed_after_upgrade(snapshot, liveness.unreachable)
     }
-    for member in _worse_now(snapshot, rollout, liveness):
+    for member in _failing_after_upgrade(snapshot, rollout, liveness):
         is_explained = member.id in blamed_members(snapshot) or not is_healthy(member.health)
         if pause is not None and member.id == pause.by and not is_explained:
             yield reasons.unreachable_after(member, why_failed[member.id], rollout)

@@ -46,12 +46,12 @@ _REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated
 def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> list[Blocker]:
     """Return every reason in the store's state why an upgrade or rollout has not finished."""
     if not has_rollout(snapshot) or not snapshot.verified:
-        return _with_leftovers(snapshot, all_blockers(snapshot, now_ms))
+        return _with_standing_blockers(snapshot, all_blockers(snapshot, now_ms))
     record, rollout = snapshot.record, snapshot.record.rollout
     handled = unfinished_names(snapshot)
     expected = _expected_older(snapshot, rollout)
     shown = list(rollout_blockers(snapshot, record, rollout, now_ms, liveness))
-    general = _with_leftovers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
+    general = _with_standing_blockers(snapshot, all_blockers(snapshot, now_ms, expected, handled))
     if not general:
         return shown
     unhealthy = {blocker.subject for blocker in shown if blocker.code.has(Trait.UNHEALTHY)}
@@ -91,7 +91,7 @@ def _expected_older(snapshot: Snapshot, rollout: Rollout) -> AbstractSet[str]:
             return handled | rollout.rolling_back_set if rollout.rolling_back else handled
 
 
-def _with_leftovers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
+def _with_standing_blockers(snapshot: Snapshot, blockers: list[Blocker]) -> list[Blocker]:
     """Return the blockers, together with those that can exist even without an upgrade."""
     extended, record = drained_blockers(snapshot) + blockers, snapshot.record
     if record is not None:

@@ -180,7 +180,7 @@ class Gossip:
             return []
         self._later_start = self.later_start_heard_s = None
         assert self.me is not None
-        return self._surpass(now, later) if later.incarnation > self.me.incarnation else []
+        return self._overrule(now, later) if later.incarnation > self.me.incarnation else []
 
     def leave(self, now: float) -> list[Effect]:
         """Tell the other nodes directly that this one is stopping, and stop pinging them."""
@@ -212,7 +212,7 @@ class Gossip:
         gone = replace(known, condition=Condition.LEFT, reported_by=self._id)
         return self._apply_heartbeats(now, (gone,), spreads=True)
 
-    def forget_strangers(self, now: float, members: Mapping[str, Member]) -> list[Effect]:
+    def forget_non_members(self, now: float, members: Mapping[str, Member]) -> list[Effect]:
         """Mark unreachable nodes as gone if the store does not list them as members.
 
         The packets in which they announced that they were leaving must have been lost. A member
@@ -501,9 +501,9 @@ class Gossip:
             return []
         if heartbeat.condition is not Condition.ALIVE:
             self.detector.was_suspected()
-        return self._surpass(now, heartbeat)
+        return self._overrule(now, heartbeat)
 
-    def _surpass(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
+    def _overrule(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
         """Overrule `heartbeat`, false gossip about this node, by sending the true state to all.
 
         The state gets a higher sequence number than `heartbeat`, so every node takes it as newer.

@@ -17,7 +17,7 @@ from peerupgrade.core.membership.announcement import (
 )
 from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.record_events import record_events
-from peerupgrade.core.membership.registration import Stray, Wait
+from peerupgrade.core.membership.registration import Wait, WrongStore
 from peerupgrade.core.membership.reports import earlier_release
 from peerupgrade.core.membership.switching import incompatibility, owed_switch, with_switch_owed
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
@@ -75,13 +75,13 @@ class Follower:
             # Wait until the disk is writable. Otherwise the next start could take itself for a
             # member.
             return []
-        if isinstance(request, Stray):
+        if isinstance(request, WrongStore):
             assert own.view is not None
             own.refusal = Refused(Rule.OTHER_STORE, own.view)
             return own.suspend(NodeState.REFUSED, rule_text(Rule.OTHER_STORE), Rule.OTHER_STORE)
         return [own.calls.send(request)]
 
-    def _next_request(self) -> Request | Wait | Stray | None:
+    def _next_request(self) -> Request | Wait | WrongStore | None:
         own = self._own
         number = own.calls.next_number
         if own.leaves is not None:
@@ -232,7 +232,7 @@ class Follower:
         """
         own = self._own
         record, last = (own.persisted_state.record or own.peer_record, own.switch.last)
-        is_waiting = own.store_failed_s is not None or own.is_told_before_verification
+        is_waiting = own.store_failed_s is not None or own.relies_on_peer_record
         if not is_waiting or own.switch.switching is not None:
             return []
         if not own.may_run_unconfirmed or record is None or record.acting is None:

@@ -188,7 +188,7 @@ class Membership:
         return known.acting == newest.acting  # an earlier agent has told the program its version
 
     @property
-    def is_patient(self) -> bool:
+    def waits_for_store(self) -> bool:
         """True if the node keeps waiting for an unreachable store instead of failing its start.
 
         It does so once it has started, and whenever its program may be running already.
@@ -205,8 +205,8 @@ class Membership:
         disk shows that this is its first start.
         """
         if self.config.ephemeral:
-            return self.is_patient or self.config.is_worker
-        return self.is_patient or bool(self.config.linger_ms and self.persisted_state.record)
+            return self.waits_for_store or self.config.is_worker
+        return self.waits_for_store or bool(self.config.linger_ms and self.persisted_state.record)
 
     @property
     def confirmed_release(self) -> Version | None:
@@ -341,7 +341,7 @@ class Membership:
         )
 
     @property
-    def is_told_before_verification(self) -> bool:
+    def relies_on_peer_record(self) -> bool:
         """True if the store is not trusted yet, but another node has sent the acting version.
 
         A store that may have lost writes can stay untrusted for as long as a member's lease lasts.

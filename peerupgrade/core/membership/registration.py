@@ -81,7 +81,7 @@ class Wait(Struct, frozen=True):
     """A result that means: the node has no request for the store now, but should check later."""
 
 
-class Stray(Struct, frozen=True):
+class WrongStore(Struct, frozen=True):
     """A result that means: send no request, because the node's cluster is in another store."""
 
 
@@ -230,16 +230,16 @@ class Registration:
 
     def next_request(
         self, facts: NodeFacts, view: View, number: int, rng: Rng
-    ) -> Request | Wait | Stray | None:
+    ) -> Request | Wait | WrongStore | None:
         """Return the request that the store needs next from this node; None if it is up to date.
 
-        `Wait` means to check again later, and `Stray` that the node's cluster is in another store.
+        `Wait` means to check again later, and `WrongStore` that the cluster is in another store.
         """
         self.has_gone_away = False
         record, saved = view.record, facts.saved.record
         is_here = record is not None and saved is not None and record.generation == saved.generation
         if saved is not None and not is_here and facts.saved.store not in ("", facts.config.store):
-            return Stray()  # this store has lost nothing; it never had the cluster
+            return WrongStore()  # this store has lost nothing; it never had the cluster
         if record is None:
             return _init(facts.config, rng) if saved is None else self._attach(facts, number)
         foreign = saved is not None and saved.generation != record.generation

@@ -62,14 +62,14 @@ def is_returning(membership: Membership, now: float) -> bool:
 
     An operation should wait for that, instead of failing or using an outdated version.
     """
-    if membership.state not in _UNCONFIRMED_STATES or is_held_out(membership):
+    if membership.state not in _UNCONFIRMED_STATES or is_rejected(membership):
         return False
     lacks_store = membership.store_failed_s is not None or membership.is_unconfirmed
     is_in_vain = membership.config.ephemeral and lacks_store
     return not is_in_vain and now < membership.lease.returns_until_s
 
 
-def is_held_out(membership: Membership) -> bool:
+def is_rejected(membership: Membership) -> bool:
     """True if the store keeps this node from serving because of a problem with the node itself.
 
     An example is a release that does not fit the cluster. The result is false if the node only has
@@ -81,7 +81,7 @@ def is_held_out(membership: Membership) -> bool:
 def needs_only_store(membership: Membership) -> bool:
     """True if nothing but a store that is down, or has just returned, can hinder this node."""
     is_willing = membership.state in (*_UNCONFIRMED_STATES, NodeState.OPERATING)
-    return bool(membership.store_failure) or (is_willing and not is_held_out(membership))
+    return bool(membership.store_failure) or (is_willing and not is_rejected(membership))
 
 
 def _chooses_availability(membership: Membership) -> bool:
@@ -96,4 +96,4 @@ def _chooses_availability(membership: Membership) -> bool:
         if candidate and candidate.acting
     ]
     is_unfit = any(incompatibility(membership.config, record) for record in known[:1])
-    return not is_held_out(membership) and not is_unfit  # mutant: R53
+    return not is_rejected(membership) and not is_unfit  # mutant: R53

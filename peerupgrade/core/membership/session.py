@@ -316,7 +316,7 @@ class Session:
         effects += self.follower.save_known_record()
         if own.view is not None and own.view.verified:
             effects += self.follower.adopt_acting_version()
-        elif own.is_told_before_verification and not own.failure:  # a timer repeats a failure
+        elif own.relies_on_peer_record and not own.failure:  # a timer repeats a failure
             effects += self.follower.prepare_unconfirmed()
         lease = own.lease.set_timers(now) if own.registration.registered else []
         return left_behind + effects + lease + self.follower.request_next(now)

@@ -46,8 +46,8 @@ class KnownMembers:
             self.observers.update([name] if member.observes else [])
             return
         # An ephemeral node keeps serving while it registers again, as after an outage (R53).
-        is_held_out = record is not None and is_below_acting(record, member)
-        if known is not None and member.ephemeral and not is_held_out:  # mutant: R71 ephemeral
+        is_rejected = record is not None and is_below_acting(record, member)
+        if known is not None and member.ephemeral and not is_rejected:  # mutant: R71 ephemeral
             member = replace(member, operating=member.operating or known.operating)
         elif member.membership is MembershipState.STANDBY:
             member = replace(member, operating=None)

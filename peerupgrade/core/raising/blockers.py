@@ -268,7 +268,7 @@ def _raise_blockers(
         yield from verify_blockers(snapshot, now_ms)
         return
     yield from _settle_blockers(snapshot, candidates)
-    yield from _unjudged(snapshot, record)  # mutant: R46
+    yield from _unfinished_upgrades(snapshot, record)  # mutant: R46
     yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
     if record.downgraded_from is None:  # else the cluster returns to a version that it has run
@@ -303,7 +303,7 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
         yield raise_held(record)
 
 
-def _unjudged(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
+def _unfinished_upgrades(snapshot: Snapshot, record: ClusterRecord) -> Iterator[Blocker]:
     """Yield a blocker for each serving node whose upgrade has not ended yet (R46).
 
     The node's checks, such as error rates, begin only after its upgrade. Once the acting version

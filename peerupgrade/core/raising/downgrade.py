@@ -87,18 +87,20 @@ def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
                 f"use a version older than {record.acting}",
             )
         ]
-    is_deserted = _is_deserted(snapshot)  # mutant: R61
-    has_failed = is_deserted or is_paused_for_startup(record)
+    has_no_operating_member = _has_no_operating_member(snapshot)  # mutant: R61
+    has_failed = has_no_operating_member or is_paused_for_startup(record)
     return [
-        *_activity_obstacles(snapshot, record, is_deserted=is_deserted, has_failed=has_failed),
-        *_member_obstacles(snapshot, target, is_deserted=is_deserted),
+        *_activity_obstacles(
+            snapshot, record, has_no_operating_member=has_no_operating_member, has_failed=has_failed
+        ),
+        *_member_obstacles(snapshot, target, has_no_operating_member=has_no_operating_member),
         *_document_obstacles(snapshot, target),
         *_hook_obstacles(snapshot, target, has_failed=has_failed),
         *_forgotten_migration(snapshot),
     ]
 
 
-def _is_deserted(snapshot: FormedSnapshot) -> bool:
+def _has_no_operating_member(snapshot: FormedSnapshot) -> bool:
     """True if no member but an observer can be operating, and no other change is half done."""
     record = snapshot.record
     if record.downgraded_from is not None or record.probation is not None:
@@ -111,7 +113,7 @@ def _is_deserted(snapshot: FormedSnapshot) -> bool:
 
 
 def _activity_obstacles(
-    snapshot: Snapshot, record: ClusterRecord, *, is_deserted: bool, has_failed: bool
+    snapshot: Snapshot, record: ClusterRecord, *, has_no_operating_member: bool, has_failed: bool
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
@@ -137,7 +139,7 @@ def _activity_obstacles(
             "wait for its end; peerupgrade data show shows the progress",
         )
     waiting = settle_blockers(snapshot)
-    if (waiting or not record.is_settled) and not is_deserted:
+    if (waiting or not record.is_settled) and not has_no_operating_member:
         evidence = "; ".join(blocker.evidence for blocker in waiting)
         yield Obstacle(
             Rule.NOT_SETTLED,
@@ -167,10 +169,10 @@ def _follows_aborted_downgrade(record: ClusterRecord) -> bool:
 
 
 def _member_obstacles(
-    snapshot: Snapshot, target: Version, *, is_deserted: bool
+    snapshot: Snapshot, target: Version, *, has_no_operating_member: bool
 ) -> Iterator[Obstacle]:
     for member in sorted(snapshot.members.values(), key=lambda member: natural_key(member.id)):
-        if is_deserted and member.has_lease_ended(snapshot.now_ms):
+        if has_no_operating_member and member.has_lease_ended(snapshot.now_ms):
             continue  # no master is left to exclude it, and it needs a new admission to serve
         if member.lowest > target:
             yield Obstacle(

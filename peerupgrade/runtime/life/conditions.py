@@ -9,7 +9,7 @@ from functools import partial
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.knowledge import NodeState
-from peerupgrade.core.membership.serving import is_held_out, is_returning, serving_behaviour
+from peerupgrade.core.membership.serving import is_rejected, is_returning, serving_behaviour
 from peerupgrade.core.messages.effects import Timer
 from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.replies import Refused, SnapshotRead
@@ -140,7 +140,7 @@ class NodeConditions:
             return serving_behaviour(membership, self._ports.clock.now_s()) is not None
 
         def is_decided() -> bool:
-            is_refused = membership.refusal is not None and is_held_out(membership) and not patient
+            is_refused = membership.refusal is not None and is_rejected(membership) and not patient
             is_down = membership.store_failed_s is not None and is_available()
             return is_down or is_refused or self._is_start_decided(patient=patient)
 
@@ -162,7 +162,7 @@ class NodeConditions:
 
     async def _wait_confirmed(self, timeout_s: float | None, *, patient: bool) -> None:
         membership = self._core.membership
-        limit_s = None if membership.is_patient else timeout_s
+        limit_s = None if membership.waits_for_store else timeout_s
         while not await is_answered_within(self._until(self._has_answer), limit_s):
             error = UnavailableError(membership.store_failure)  # it has a hint of its own
             if not membership.store_failure:
@@ -215,7 +215,7 @@ class NodeConditions:
             return
         config = membership.config
         if config.joins and config.has_own_program:
-            if config.ephemeral and membership.refusal is not None and is_held_out(membership):
+            if config.ephemeral and membership.refusal is not None and is_rejected(membership):
                 trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
                 record = membership.refusal.view.record
                 is_own = record is not None and not may_be_foreign(config.scheme, record)
@@ -300,7 +300,7 @@ class NodeConditions:
         is_ephemeral = membership.config.ephemeral
 
         def is_over() -> bool:
-            is_hopeless = membership.store_failed_s is not None or is_held_out(membership)
+            is_hopeless = membership.store_failed_s is not None or is_rejected(membership)
             return membership.origin not in (refused, None) or is_hopeless or self.is_stopping
 
         if refused is None:
