@@ -123,4 +123,6 @@ def is_old_release_down(snapshot: RolloutSnapshot, liveness: Liveness) -> bool:
 
 def _serves_old(record: RolloutRecord, member: Member) -> bool:
     is_old = not member.installed.satisfies(record.rollout.version)
+    # A release that was given up earlier must go, too, and does not show that the good one works.
+    is_old &= not has_rejected_release(record, member)
     return is_old and service_of(record, member) is Service.SERVING

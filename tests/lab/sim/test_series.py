@@ -48,6 +48,8 @@ def check(seed):
         (8, "a rollback stalled on a broken resource that all nodes share"),
         (717, "the same, after the rollback of a single node"),
         (880848, "the same, because a new host had the release that breaks the old one"),
+        (920066, "the same, because a release that was given up earlier still served"),
+        (920171, "no node had the good release, so the operator must skip the first victim"),
         (5, "a release whose requests failed went beyond the budget"),
         (214, "failing requests held back the bake time, and the rollout never stopped"),
         (67, "the hold of an abort outlasted it"),

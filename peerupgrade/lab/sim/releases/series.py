@@ -199,14 +199,12 @@ class Series(Fleet):
             self._ledger.may_spread, is_calm = True, False
             self._wait(3.0)
             world.command(ResumeRollout(OPERATOR))
-        if flaw is Flaw.BREAKS_OLD and self._all_serve(release):
-            # It works everywhere, so a rollback would rightly pause at its first victim.
-            world.command(ResumeRollout(OPERATOR))
-            return
         goes_back = flaw.harms_others or self._chance(0.4)
         if not (goes_back and world.command(AbortRollout(OPERATOR, rollback=True))):
             self._note_rejection(release)
             world.command(AbortRollout(OPERATOR))
+        elif flaw is Flaw.BREAKS_OLD and not self._has_any(self._ledger.last_good(world)):
+            self._skip_first_victims()
 
     def _note_rejection(self, release: int) -> None:
         if self._flaws[release] is Flaw.FAILS_VERIFY:
@@ -274,6 +272,9 @@ class Series(Fleet):
         self._await_end()
         self._check_back()
 
+    def _has_any(self, release: int) -> bool:
+        return any(machine.version == release for machine in self._machines)
+
     def _all_have(self, release: int) -> bool:
         return all(machine.version == release for machine in self._machines)
 
@@ -284,6 +285,21 @@ class Series(Fleet):
             pause = self._record.rollout and self._record.rollout.pause
             what = "S54: the rollback" if goes_back else "S49: the abort"
             require(f"{what} does not end" + (f": {pause.reason}" if pause else ""))
+
+    def _skip_first_victims(self) -> None:
+        """Follow the guide if a rollback pauses because the rejected release breaks restored nodes.
+
+        That pause is right only if no node has kept the good release. Nothing then tells this case
+        from a broken good release, and going on would stop the only nodes that serve.
+        """
+        for _ in self._machines:
+            self._run_until(self._has_stopped)
+            rollout = self._record.rollout
+            if rollout is None or rollout.pause is None:
+                return
+            self.world.command(SkipNode(rollout.pause.by, OPERATOR))
+            self._wait(3.0)
+            self.world.command(ResumeRollout(OPERATOR))
 
     def _check_back(self) -> None:
         world, good = self.world, self._ledger.last_good(self.world)
