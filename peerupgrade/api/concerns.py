@@ -117,9 +117,8 @@ def shown_headline(
 
     With `brief`, it leaves out the evidence, for screens that list the blockers below it.
     """
-    renamed = blockers and [replace(blocker, code=shown_code(blocker.code)) for blocker in blockers]
     rollout = upgrade.rollout
-    headline = make_headline(renamed, rollout, members, upgrade.now_ms, upgrade.failed_starts)
+    headline = make_headline(blockers, rollout, members, upgrade.now_ms, upgrade.failed_starts)
     is_busy = headline.state == "busy"
     if is_busy and rollout is not None and rollout.phase is RolloutPhase.ABORTED:
         return replace(headline, text="Stopping: the rollout was aborted")

@@ -531,7 +531,7 @@ def test_each_missing_safeguard_is_a_warning():
     members = [member("a", health=HEALTHY), member("b10"), member("b2"), member("c", "2.0")]
     assert warned(members[0], members[3]) == ()
     (blind,) = warned(*members)
-    assert "on b2, b10:" in blind
+    assert "on b2 and b10:" in blind
     assert [one.partition(":")[0] for one in warned(*members, soak_ms=0, bake_ms=0)] == [
         "no health checks on b2, b10",
         "no soak time",

@@ -202,8 +202,8 @@ async def test_equal_blockers_of_several_nodes_are_sent_as_one(cluster, receiver
     cluster.nodes["n1"].installed_changed("2.0")
     await cluster.advance(minutes=30)
     (text,) = receiver.texts()
-    assert "n2 has 1.0" in text
-    assert "the same holds for n3" in text
+    assert "n2 and n3 have 1.0" in text
+    assert "install 2.0 on n2 and n3" in text
 
 
 @pytest.mark.parametrize(
