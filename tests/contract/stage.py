@@ -138,6 +138,12 @@ def count_stamps(store):
     store._data._receipts = SimpleNamespace(are_issued=False)
 
 
+def forget(store):
+    """Two records of the same generation, revision and epoch exist in these tests only."""
+    store.known = None
+    store.receipts._receipts = Receipts()  # tests choose when the identity changes
+
+
 class RedisSide:
     """The adapters for a server."""
 
@@ -187,16 +193,11 @@ class RedisSide:
         names = await self.names()
         if names:
             await self.raw.delete(*names)
-        self.forget()
-
-    def forget(self):
-        """Two records of the same generation, revision and epoch exist in these tests only."""
-        self.store.known = None
-        self.store.receipts._receipts = Receipts()  # tests choose when the identity changes
+        forget(self.store)
 
     async def names(self):
         prefix = self.keys.record.removesuffix("record")
-        return [name async for name in self.raw.scan_iter(f"{prefix}*")]
+        return [name async for name in self.raw.scan_iter(f"{prefix}*", count=10_000)]
 
     async def save(self):
         return {key: await self.raw.dump(key) for key in await self.names()}
@@ -282,7 +283,7 @@ class Stage:
             )
             return
         await self.side.raw.hset(self.side.keys.record, "created_at_ms", str(later_ms))
-        self.side.forget()
+        forget(self.side.store)
 
     # --- faults -----------------------------------------------------------------------------------
 

@@ -47,8 +47,8 @@ def filled(kind):
             return parse_version(f"2.{number}")
         if hint in (str, int):
             return hint(100 + number)  # some texts must be versions, and numbers have limits
-        if hint is bool:
-            return True
+        if hint in (bool, bytes):
+            return hint(number)
         if isinstance(hint, type) and issubclass(hint, Enum):
             return list(hint)[-1]
         if origin in (Union, UnionType):
