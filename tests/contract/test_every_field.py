@@ -9,7 +9,9 @@ get one of the two results wrong.
 A new field that is simply stored needs no change here. If it matters only in a certain situation,
 the test fails until an example has that situation.
 """
+# ruff: noqa: F811 - the fixture `partition` is imported
 
+import json
 from collections import defaultdict
 from enum import Enum
 from typing import get_args
@@ -18,6 +20,7 @@ import pytest
 from msgspec import NODEFAULT, structs
 
 from peerupgrade.adapters.memory_store import execute, execute_lock, snapshot
+from peerupgrade.adapters.wire import member_to_fields
 from peerupgrade.core.messages import requests as r
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockRequest, ReleaseLock
 from peerupgrade.core.model.member import Member
@@ -45,6 +48,11 @@ from tests.contract.test_partition import MOVING, partition  # noqa: F401 - a fi
 from tests.releases.written import filled
 from tests.support.servers import SERVERS, server_id
 from tests.support.values import field_names, is_value, replace
+
+pytestmark = [
+    pytest.mark.asyncio,
+    pytest.mark.parametrize("place", SERVERS, indirect=True, ids=server_id),
+]
 
 # These are filled, but the result of the Python rule does not show what a script must do with them.
 NOT_VARIED = {
@@ -259,7 +267,7 @@ async def conversions(stage, kind):
         full(r.Conversion, key="l", format="1.0", stamp=2),
     )
     request = full(kind, origin=writer(stage), collection="notes", results=results)
-    rival = r.Convert(origin(stage, "b"), "notes", request.target)
+    rival = r.Convert(origin(stage, "b"), "notes", request.target, lease_ms=HOUR_MS)
     return [request, rival, r.Fetch("notes", ("k", "l"))]
 
 
@@ -328,7 +336,7 @@ def other_values(value):
         case int():
             others = [value + HOUR_MS, 0]
         case str():
-            others = ["x" + value]
+            others = ["hold" if value == "pause" else "x" + value]  # a hold has no third kind
         case bytes():
             others = [b"x" + value]
         case tuple() | dict():
@@ -350,7 +358,7 @@ def variations(value):
             item = getattr(value, field.name)
             default = [] if field.default is NODEFAULT else [field.default]
             own = f"{type(value).__name__}.{field.name}"
-            others = [(own, other) for other in (*default, *other_values(item))]
+            others = [(own, other) for other in (*other_values(item), *default)]
             for name, other in (*others, *variations(item)):
                 yield name, replace(value, **{field.name: other})
 
@@ -411,10 +419,8 @@ class OnePartition:
             await self.partition.call(one)
 
 
-@pytest.mark.asyncio
-@pytest.mark.parametrize("place", SERVERS, indirect=True, ids=server_id)
 @pytest.mark.parametrize("kind", get_args(r.ServerRequest | LockRequest))
-async def test_every_field_has_the_same_effect_in_both_stores(stage, partition, kind):  # noqa: F811
+async def test_every_field_has_the_same_effect_in_both_stores(stage, partition, kind):
     assert EXAMPLES[kind], f"add an example of {kind.__name__}"
     store = OnePartition(stage, partition) if kind in IN_PARTITION else OwnStore(stage)
     declared, tested = set(), set(NOT_VARIED)
@@ -430,3 +436,10 @@ async def test_every_field_has_the_same_effect_in_both_stores(stage, partition, 
                 tested.add(field)
     missing = ", ".join(sorted(declared - tested))
     assert not missing, f"add an example in which {missing} makes a difference"
+
+
+async def test_an_admission_stores_only_the_fields_of_a_member(stage):
+    """The script copies the request, and a reader would silently ignore anything else in it."""
+    await formed(stage)
+    stored = json.loads(await stage.side.raw.hget(stage.side.keys.members, "a"))
+    assert stored.keys() - member_to_fields(stage.state.members["a"]).keys() == set()

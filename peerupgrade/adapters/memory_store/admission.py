@@ -206,6 +206,7 @@ def _admitted_member(
     if again and known is not None and known.operating is not None:  # mutant: R37 again
         acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
     return Member(
+        **request.profile_fields(),
         id=request.id,
         incarnation=incarnation,
         token=request.token,
@@ -223,20 +224,7 @@ def _admitted_member(
         lease_ms=request.lease_ms,
         check_in_ms=request.check_in_ms,
         lease_until_ms=tx.now_ms + request.lease_ms if request.lease_ms else 0,
-        address=request.address,
-        gossip=request.gossip,
-        loopback=request.loopback,
-        zone=request.zone,
-        labels=request.labels,
-        collections=request.collections,
         steps=request.steps,
-        lowest_level=request.lowest_level,
-        highest_level=request.highest_level,
-        release=request.release,
-        prepares=request.prepares,
-        bake_ms=request.bake_ms,
-        ephemeral=request.ephemeral,
-        observes=request.observes,
         listed=request.listed,
         process=request.process,
         is_upgraded_in_place=request.is_upgraded_in_place or _has_had_older(tx, request),

@@ -5,15 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import msgspec
-from msgspec import Struct
 
 from peerupgrade.core.model.hooks import HookPhase
-from peerupgrade.core.model.levels import HIGHEST_LEVEL, LOWEST_LEVEL
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
+from peerupgrade.core.model.member import Profile
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
 
 
-class NodeConfig(Struct, frozen=True):
+class _OwnProfile(Profile, frozen=True, kw_only=True):
+    """The defaults of this release, where `Profile` has those of the oldest one."""
+
+    highest_level: int = HIGHEST_LEVEL
+
+
+class NodeConfig(_OwnProfile, frozen=True):
     """The configuration of a node: its name, its versions, its lease and its program's features.
 
     With `lease_s` 0, the node has no lease, and keeps operating however long the store is down.
@@ -23,25 +29,14 @@ class NodeConfig(Struct, frozen=True):
     installed: Version
     lowest: Version
     scheme: str = PEP440.text  # how the node parses versions
-    lowest_level: int = LOWEST_LEVEL  # the protocol levels that it speaks; see `levels`
-    highest_level: int = HIGHEST_LEVEL
-    release: str = ""  # its release of peerupgrade
     lease_s: float = 0.0
     lease_margin_s: float = 1.0  # the longest guarded operation
     check_in_s: float = 5.0  # the longest time between two reports; 0: none, as in older releases
-    address: str = ""
-    gossip: str = ""
-    loopback: str = ""  # the id of its loopback interface; see `networks`
-    zone: str = ""
-    labels: Mapping[str, str] = msgspec.field(default_factory=dict)
-    # Collections that the program can convert, each with the formats that it reads and writes.
-    collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     # Versions for which the program has registered hooks, by phase. An agent has a key without
     # versions for each of its commands; see `HookPhase.command`.
     steps: Mapping[str, frozenset[Version]] = msgspec.field(default_factory=dict)
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
-    prepares: bool = False  # whether there is a prepare step
     takes_over: bool = False  # whether a new release starts beside the one that serves
     # Whether a switch changes something that outlives the node, such as a database (R44).
     has_lasting_switches: bool = False
@@ -55,11 +50,8 @@ class NodeConfig(Struct, frozen=True):
     continues: bool = False  # whether an agent has replaced another one in the same process
     # Whether the store is embedded, and was stopped in order before this start.
     is_store_intact: bool = False
-    bake_ms: int = 0  # the bake time that it asks for (R50)
     linger_ms: int = 0  # how long it holds its place for a successor when it leaves (R52)
-    ephemeral: bool = False  # whether its program serves while it is not confirmed (R53)
     is_worker: bool = False  # whether a server, which must not wait for the store, has started it
-    observes: bool = False  # whether it must not cause a raise (R54)
     joins: bool = True  # False if it only follows the record, for an operator's command
 
     @property

@@ -137,25 +137,13 @@ def make_report(
 def _announced(config: NodeConfig) -> dict[str, Any]:
     """Return the fields of a member's registration that come from its configuration."""
     return {
+        **config.profile_fields(),
         "id": config.id,
         "installed": config.installed,
         "lowest": config.lowest,
         "lease_ms": config.store_lease_ms,
         "check_in_ms": round(config.check_in_s * 1000),
-        "address": config.address,
-        "gossip": config.gossip,
-        "loopback": config.loopback,
-        "zone": config.zone,
-        "labels": config.labels,
-        "collections": config.collections,
         "steps": config.hooks_announced,
-        "lowest_level": config.lowest_level,
-        "highest_level": config.highest_level,
-        "release": config.release,
-        "prepares": config.prepares,
-        "bake_ms": config.bake_ms,
-        "ephemeral": config.ephemeral,
-        "observes": config.observes,
         "listed": last_listed(config.scheme),
     }
 

@@ -14,13 +14,13 @@ import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze
-from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
     Health,
     Member,
     MembershipState,
     ProcessReport,
+    Profile,
 )
 from peerupgrade.core.model.record import (
     Bake,
@@ -97,7 +97,7 @@ class Init(Struct, frozen=True):
     partitions: int = 1
 
 
-class Admit(Struct, frozen=True):
+class Admit(Profile, frozen=True):
     """Ask the store to register a node as a member, or to register it again with other versions.
 
     The store checks that the node owns its name, and that its versions fit the cluster.
@@ -113,23 +113,10 @@ class Admit(Struct, frozen=True):
     installed: Version
     lowest: Version
     lease_ms: int = 0
-    address: str = ""
-    gossip: str = ""
-    loopback: str = ""  # as for `Member`
-    zone: str = ""
-    labels: Mapping[str, str] = msgspec.field(default_factory=dict)
-    collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     steps: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     scheme: str = PEP440.text  # how the node parses versions
-    lowest_level: int = LOWEST_LEVEL  # the protocol levels that its release speaks
-    highest_level: int = LOWEST_LEVEL
-    release: str = ""  # its release of peerupgrade
-    prepares: bool = False  # whether it has a prepare step
-    bake_ms: int = 0  # the bake time that it asks for (R50)
-    ephemeral: bool = False
     check_in_ms: int = 0
     health: Health | None = None  # so that no raise begins before its first report (R33)
-    observes: bool = False
     listed: Version | None = None  # as for `Member`
     process: ProcessReport = NOTHING_SEEN
     is_upgraded_in_place: bool = False  # whether its disk shows that; see `Member`

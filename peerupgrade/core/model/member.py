@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Struct
@@ -102,7 +102,38 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
 NOTHING_SEEN = ProcessReport()
 
 
-class Member(Struct, frozen=True):
+class Profile(Struct, frozen=True, kw_only=True):
+    """What a node announces about itself when it joins, and the store keeps unchanged.
+
+    `NodeConfig`, `Admit` and `Member` inherit these fields, and both stores copy them without
+    naming them. So a field that is declared here reaches every reader of the member. This is a base
+    class, not a nested struct, because all releases store a member as one flat map.
+    """
+
+    address: str = ""
+    gossip: str = ""  # the `host:port` of its gossip; "" if it does not gossip
+    # The id of its loopback interface; see `networks`. Older releases leave it empty.
+    loopback: Annotated[str, levels.ANY] = ""
+    zone: str = ""
+    labels: Mapping[str, str] = msgspec.field(default_factory=dict)
+    # The collections that its program can convert, each with the formats that it knows.
+    collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
+    # Levels of the protocol that its release speaks; see `levels`.
+    lowest_level: int = LOWEST_LEVEL
+    highest_level: int = LOWEST_LEVEL
+    release: str = ""  # its release of peerupgrade, only for display
+    prepares: bool = False  # whether it has a prepare step
+    bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
+    # Whether a platform replaces it, not a rollout. Its program serves even unconfirmed (R53).
+    ephemeral: Annotated[bool, levels.ANY] = False
+    observes: Annotated[bool, levels.ANY] = False  # whether it must not cause a raise (R54)
+
+    def profile_fields(self) -> dict[str, Any]:
+        """Return the fields of `Profile` alone, as keyword arguments for another subclass."""
+        return {name: getattr(self, name) for name in Profile.__struct_fields__}
+
+
+class Member(Profile, frozen=True):
     """One registered node as the store knows it.
 
     Each start of a node proves its identity with a random `token`, and the store numbers its
@@ -127,23 +158,8 @@ class Member(Struct, frozen=True):
     preparation: TurnProgress | None = None  # its latest prepare step since it started
     lease_ms: int = 0  # 0 if its registration never expires
     lease_until_ms: int = 0
-    address: str = ""
-    gossip: str = ""  # the `host:port` of its gossip; "" if it does not gossip
-    # The id of its loopback interface; see `networks`. Older releases leave it empty.
-    loopback: Annotated[str, levels.ANY] = ""
-    zone: str = ""
-    labels: Mapping[str, str] = msgspec.field(default_factory=dict)
-    # The collections that its program can convert, each with the formats that it knows.
-    collections: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
     # The versions for which its program has hooks, by phase.
     steps: Mapping[str, tuple[Version, ...]] = msgspec.field(default_factory=dict)
-    # Levels of the protocol that its release speaks; see `levels`.
-    lowest_level: int = LOWEST_LEVEL
-    highest_level: int = LOWEST_LEVEL
-    release: str = ""  # its release of peerupgrade, only for display
-    prepares: bool = False  # whether it has a prepare step
-    bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
-    ephemeral: Annotated[bool, levels.ANY] = False  # whether a platform replaces it, not a rollout
     # The sequence number of its latest request. Older requests that arrive late are refused.
     number: int = 0
     # The id of the last quarantine of the store in which it has sent its saved state.
@@ -158,7 +174,6 @@ class Member(Struct, frozen=True):
     missed_at_ms: Annotated[int, levels.ANY] = 0
     # Whether this process has lost its lease before and come back, as a frozen container does.
     has_woken: Annotated[bool, levels.ANY] = False
-    observes: Annotated[bool, levels.ANY] = False  # whether it is an observer (R54)
     listed: Annotated[Version | None, levels.ANY] = None  # the end of its list of versions (R60)
     process: Annotated[ProcessReport, levels.ANY] = NOTHING_SEEN
     # Whether it has had an older release under the same name (R70).

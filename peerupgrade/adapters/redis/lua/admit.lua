@@ -152,14 +152,8 @@ if has_woken then -- it was only frozen or cut off
 elseif known and not again then
   note_crash(known)
 end
-replace_member(known, {
-  id = request.id,
+local admitted = {
   incarnation = incarnation,
-  token = request.token,
-  installed = request.installed,
-  installed_key = request.installed_key,
-  lowest = request.lowest,
-  lowest_key = request.lowest_key,
   membership = membership,
   acknowledged_revision = acknowledged_revision,
   operating = keeps and known.operating or '',
@@ -170,35 +164,23 @@ replace_member(known, {
   turn_progress = is_member and known.turn_progress or '',
   health = keeps and known.health or request.health,
   preparation = keeps and known.preparation or '',
-  number = request.number,
-  lease_ms = request.lease_ms,
   lease_until_ms = lease_until(request.lease_ms),
-  check_in_ms = request.check_in_ms,
   checked_in_at_ms = '0',
-  address = request.address,
-  gossip = request.gossip,
-  loopback = request.loopback,
-  zone = request.zone,
-  labels = request.labels,
-  collections = request.collections,
-  steps = request.steps,
-  lowest_level = request.lowest_level,
-  highest_level = request.highest_level,
-  release = request.release,
-  prepares = request.prepares,
-  bake_ms = request.bake_ms,
-  ephemeral = request.ephemeral,
   has_woken = has_woken and '1' or '',
-  observes = request.observes,
-  listed = request.listed,
-  listed_key = request.listed_key,
-  process = request.process,
   is_upgraded_in_place = has_had_older() and '1' or request.is_upgraded_in_place,
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),
   health_since_ms = keeps and (known.health_since_ms or '0') or text(now_ms),
-})
+}
+-- The rest is stored as the node has announced it, so a new field of `Profile` needs no line here.
+local ONLY_CHECKED = {earlier_tokens = true, generation = true, scheme = true}
+for name, value in pairs(request) do
+  if not (admitted[name] or ONLY_CHECKED[name]) then
+    admitted[name] = value
+  end
+end
+replace_member(known, admitted)
 forget_stopped(request.id)
 redis.call('HDEL', EXCLUDED, request.id) -- a later incarnation has taken the name
 return reply('admitted', incarnation, membership, rule, acknowledged_revision)

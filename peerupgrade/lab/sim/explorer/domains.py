@@ -6,7 +6,7 @@ others, a token only by what equals it, and a time in the past not at all.
 The table below refers to the fields themselves, so mypy and the import notice when one is renamed
 or removed. A new field needs no entry if its type has one meaning (a version, an enumeration, a
 flag, another dataclass). A number, a text or a container is ambiguous: `compared_fields` raises
-until the table has it.
+until the table has it. Only the fields of `Profile` are known to be settings, which count by value.
 """
 # ruff: noqa: SLF001 - two nodes are the same only if their private state is
 # With slots, a class has a descriptor for each field of its instances; mypy calls that "misc".
@@ -43,7 +43,7 @@ from peerupgrade.core.messages.effects import PersistedState, RunHooks
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Failed, Refused, View
 from peerupgrade.core.messages.requests import Admit, Attach, Claim, Commit, Init, Report
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.member import Member, Tombstone
+from peerupgrade.core.model.member import Member, Profile, Tombstone
 from peerupgrade.core.model.record import ClusterRecord, Probation, UpgradeInProgress
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
@@ -123,9 +123,6 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
     Domain.VALUE: (
         ClusterRecord.downgrades, ClusterRecord.announced_steps, ClusterRecord.scheme,
         ClusterRecord.level, ClusterRecord.level_revision,
-        Member.lowest_level, Member.highest_level, Admit.lowest_level, Admit.highest_level,
-        NodeConfig.lowest_level, NodeConfig.highest_level,
-        NodeConfig.release, Member.release, Admit.release,
         UpgradeInProgress.before, Member.failure, Member.lease_ms,
         Admit.lease_ms, Admit.scheme, Admitted.rule, Refused.rule, Report.failure,
         Init.bootstrap_expect, Init.quarantine_ms, Init.scheme,
@@ -133,8 +130,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Commit.kind, MasterHeartbeat.ttl_ms, Failed.reason, Failed.hint,
         NodeConfig.scheme, Membership.failure, Membership.contracted, Membership.uncontracted,
         Persistence.failures,
-        Master._awaited, StoreCopy.since_ms, Member.bake_ms, Admit.bake_ms,
-        NodeConfig.bake_ms, NodeConfig.linger_ms, Member.ephemeral, Admit.ephemeral,
+        Master._awaited, StoreCopy.since_ms, NodeConfig.linger_ms,
     ),
     # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
     # that never differ, shared data and slots (there are none), and what the fingerprint adds in
@@ -163,9 +159,9 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Hold.by, Hold.reason, Hold.at_ms,
         UpgradeInProgress.started_at_ms,
         Member.id, Member.joined_at_ms, Member.changed_at_ms, Member.health_since_ms,
-        Member.loopback, NodeConfig.loopback, Admit.loopback,
-        Member.address, Member.gossip, Member.zone, Member.labels, Member.collections,
-        Member.steps, Member.prepares, Member.preparation, Member.delays_ms, Report.delays_ms,
+        Profile.address, Profile.gossip, Profile.loopback, Profile.zone, Profile.labels,
+        Profile.collections, Profile.prepares,
+        Member.steps, Member.preparation, Member.delays_ms, Report.delays_ms,
         Tombstone.id, Tombstone.by, Tombstone.reason, Tombstone.at_ms,
         Snapshot.members, Snapshot.now_ms, Snapshot.quarantine_until_ms,
         Snapshot.unverified_since_ms, Snapshot.excluded, Snapshot.slots, Snapshot.collections,
@@ -174,13 +170,10 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         StoreState.quarantine_until_ms, StoreState.unverified_since_ms, StoreState.history,
         StoreState.slots, StoreState.collections, StoreState.steps, StoreState.notes,
         PersistedState.record, PersistedState.store,
-        NodeConfig.id, NodeConfig.lease_s, NodeConfig.lease_margin_s, NodeConfig.address,
-        NodeConfig.gossip, NodeConfig.zone, NodeConfig.labels, NodeConfig.collections,
-        NodeConfig.steps, NodeConfig.installs, NodeConfig.restarts, NodeConfig.prepares,
-        NodeConfig.bootstrap_expect,
+        NodeConfig.id, NodeConfig.lease_s, NodeConfig.lease_margin_s,
+        NodeConfig.steps, NodeConfig.installs, NodeConfig.restarts, NodeConfig.bootstrap_expect,
         NodeConfig.quarantine_s, NodeConfig.is_new_cluster, NodeConfig.store,
-        Admit.id, Admit.address, Admit.gossip, Admit.zone, Admit.labels, Admit.collections,
-        Admit.steps, Admit.prepares, Report.preparation, Report.id, Claim.id, Commit.inputs,
+        Admit.id, Admit.steps, Report.preparation, Report.id, Claim.id, Commit.inputs,
         MemberChanged.id, MasterHeartbeat.members,
         Membership.rng, Membership.timers, Membership.lease, Membership.reason, Membership.rule,
         Membership.refusal, Membership.store_failure, Membership.store_failed_s, Membership.now_s,
@@ -236,13 +229,14 @@ def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
 
 
 def _declaring(kind: type, name: str) -> type:
-    """Return the class that declares a field, which `kind` may have inherited."""
-    return next(base for base in kind.__mro__ if name in get_annotations(base))
+    """Return the class that first declares a field, which `kind` may have inherited."""
+    return next(base for base in reversed(kind.__mro__) if name in get_annotations(base))
 
 
 def _domain_of(kind: type, name: str) -> Domain:
     domain, annotation = _DOMAINS.get((kind, name)), str(get_annotations(kind)[name])
-    if domain is None and _AMBIGUOUS.intersection(re.findall(r"\w+", annotation)):
+    is_ambiguous = kind is not Profile and _AMBIGUOUS.intersection(re.findall(r"\w+", annotation))
+    if domain is None and is_ambiguous:
         raise TypeError(
             f"add {kind.__name__}.{name} ({annotation}) to the table in {__name__}: how does it"
             " count when two clusters are compared?"
