@@ -288,6 +288,17 @@ class TestRollout:
         assert stage.state.members["a"].turn_progress is None
 
     @pytest.mark.asyncio
+    async def test_a_new_release_does_not_inherit_the_health_of_the_old_one(self, stage):
+        """A raise may be faster than the report that follows the admission."""
+        await formed(stage)
+        await stage.call(serves(stage, "a", 1, health=Health(HealthState.HEALTHY, required=True)))
+        unproven = Health(HealthState.UNKNOWN, required=True)
+        await stage.call(admit("a", "a1", installed=V2, health=unproven))
+        member = stage.state.members["a"]
+        assert member.health == unproven
+        assert member.health_since_ms == member.changed_at_ms
+
+    @pytest.mark.asyncio
     async def test_health_ends_with_the_process(self, stage):
         await formed(stage)
         ill = Health(HealthState.UNHEALTHY, "503")

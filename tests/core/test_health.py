@@ -8,11 +8,13 @@ from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Probing, Supervision
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
+from peerupgrade.core.membership.registration import Registration
+from peerupgrade.core.membership.reports import Reported, make_admission
 from peerupgrade.core.messages.effects import CallStore, PersistedState, RunProbes, SetTimer, Timer
 from peerupgrade.core.messages.inputs import InstalledChanged, Probed, ProgramState, Start
-from peerupgrade.core.messages.replies import View
+from peerupgrade.core.messages.replies import Admitted, View
 from peerupgrade.core.messages.timers import Timers
-from peerupgrade.core.model.member import Health, HealthState, MembershipState
+from peerupgrade.core.model.member import NOTHING_SEEN, Health, HealthState, MembershipState
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from tests.core.builders import V, record
 from tests.support.values import replace
@@ -288,6 +290,17 @@ def test_probes_of_replaced_software_are_ignored():
     assert node.membership.health == Health(HEALTHY, "", 1)
     node.handle(0.0, InstalledChanged(V("2.0"), V("0")))
     assert node.membership.health == Health(UNKNOWN, "", 1)
+
+
+def test_the_health_in_an_admission_counts_as_reported():
+    """Otherwise a program that is healthy again before the reply would not say so."""
+    config, serving = NodeConfig("a", V("2.0"), V("0")), MembershipState.SERVING
+    healthy, unproven = Health(HEALTHY, required=True), Health(UNKNOWN, required=True)
+    own = Registration(True, serving, reported=Reported(serving, health=healthy))
+    request = make_admission(config, PersistedState("t"), 1, unproven, NOTHING_SEEN)
+    reply = Admitted(1, serving, "", 0, View(record(), "server"))
+    own.admitted(request, reply, config, 1, in_upgrade=False)
+    assert own.reported.health == unproven
 
 
 @pytest.mark.parametrize(("operates", "answers", "restarts"), [(1, 2, 1), (0, 2, 0), (1, 0, 0)])

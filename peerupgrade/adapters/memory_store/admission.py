@@ -205,6 +205,8 @@ def _admitted_member(
     acknowledged_revision = state.record.revision
     if again and known is not None and known.operating is not None:  # mutant: R37 again
         acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
+    # A raise may be faster than the next report, so a new release must not inherit this (R33).
+    health = request.health or (known.health if keeps_state and known else None)
     return Member(
         **request.profile_fields(),
         id=request.id,
@@ -218,7 +220,7 @@ def _admitted_member(
         operating_revision=known.operating_revision if keeps_state and known else 0,
         failure=known.failure if keeps_state and known else "",
         turn_progress=known.turn_progress if known else None,
-        health=(known.health if keeps_state and known else request.health),
+        health=health,
         preparation=known.preparation if keeps_state and known else None,
         number=request.number,
         lease_ms=request.lease_ms,
@@ -233,7 +235,7 @@ def _admitted_member(
         else request.ephemeral and request.incarnation > 0,
         joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
         changed_at_ms=tx.now_ms,
-        health_since_ms=known.health_since_ms if keeps_state and known else tx.now_ms,
+        health_since_ms=tx.health_since_ms(known, health) if keeps_state and known else tx.now_ms,
     )
 
 

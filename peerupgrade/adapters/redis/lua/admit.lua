@@ -152,6 +152,8 @@ if has_woken then -- it was only frozen or cut off
 elseif known and not again then
   note_crash(known)
 end
+-- A raise may be faster than the next report, so a new release must not inherit the old one's health.
+local health = keeps and request.health == '' and known.health or request.health
 local admitted = {
   incarnation = incarnation,
   membership = membership,
@@ -162,7 +164,7 @@ local admitted = {
   delays_ms = '[0,0]',
   failure = keeps and known.failure or '',
   turn_progress = is_member and known.turn_progress or '',
-  health = keeps and known.health or request.health,
+  health = health,
   preparation = keeps and known.preparation or '',
   lease_until_ms = lease_until(request.lease_ms),
   checked_in_at_ms = '0',
@@ -171,7 +173,7 @@ local admitted = {
   verification = '0',
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),
-  health_since_ms = keeps and (known.health_since_ms or '0') or text(now_ms),
+  health_since_ms = keeps and health_since(known, health) or text(now_ms),
 }
 -- The rest is stored as the node has announced it, so a new field of `Profile` needs no line here.
 local ONLY_CHECKED = {earlier_tokens = true, generation = true, scheme = true}
