@@ -65,7 +65,7 @@ from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from peerupgrade.errors import ConfigError, DataError, RefusedError, UnavailableError
-from peerupgrade.guide.html import html_page
+from peerupgrade.guide.html import html_page, search_page
 
 Q = TypeVar("Q")
 R = TypeVar("R")
@@ -116,6 +116,8 @@ class Handlers:
 
     @_answers(Contract.guide_page)
     async def _guide_page(self, request: requests.GuidePage) -> str:
+        if request.search.strip():
+            return await in_thread(search_page, request.search)
         return with_old_headings(request.topic, await in_thread(html_page, request.topic))
 
     @_answers(Contract.ui)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from difflib import get_close_matches
+from functools import cache
 from importlib.resources import files
 
 from peerupgrade.errors import NotFoundError
@@ -47,6 +48,12 @@ def page(topic: str) -> str:
         hint = f"did you mean {close[0]}?" if close else "list them: peerupgrade guide"
         raise NotFoundError(f"the guide has no page {topic!r}", hint=hint)
     return _MARKS.sub("", (_PAGES / f"{topic}.md").read_text("utf-8")).rstrip()
+
+
+@cache
+def page_title(topic: str) -> str:
+    """Return the first heading of a page."""
+    return page(topic).partition("\n")[0].removeprefix("# ")
 
 
 def section(topic: str, heading: str) -> str:

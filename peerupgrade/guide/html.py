@@ -10,16 +10,18 @@ from html import escape
 from itertools import cycle, pairwise
 from typing import TYPE_CHECKING
 
-from peerupgrade.guide import contents, heading_id, page, resource
+from peerupgrade.guide import contents, heading_id, page, page_title, resource
+from peerupgrade.guide.search import Section, excerpt, search, search_words
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
 
+_RESULTS_MAX = 30
 _STYLE = resource("style.css").decode()
 _STYLE_HASH = b64encode(sha256(_STYLE.encode()).digest()).decode()
 CONTENT_SECURITY_POLICY = (
     f"default-src 'none'; style-src 'sha256-{_STYLE_HASH}'; img-src data:;"
-    " base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    " base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 )
 _DOCUMENT = """<!DOCTYPE html>
 <html lang="en-GB">
@@ -29,13 +31,20 @@ _DOCUMENT = """<!DOCTYPE html>
 <style>{style}</style>
 <header>
 <a href="{directory}index">peerupgrade guide</a>
-{menu_link}<a href="{directory}../ui">Live page</a>
+{controls}<a href="{directory}../ui">Live page</a>
 </header>
 <div class="columns">
 <main>
 {body}</main>
 {menu}</div>
 </html>
+"""
+_CONTROLS = """<form role="search" action="{directory}index">
+<input type="search" name="search" value="{query}" maxlength="200" required
+ aria-label="Search the guide" placeholder="Search the guide">
+<button>Search</button>
+</form>
+<a class="to-menu" href="#menu">Menu</a>
 """
 
 
@@ -52,9 +61,8 @@ def html_page(topic: str, directory: str = "") -> str:
     """
     from markdown_it import MarkdownIt
 
-    text = page(topic)
     markdown = MarkdownIt("commonmark", {"html": False, "highlight": _highlighted}).enable("table")
-    tokens = markdown.parse(text)
+    tokens = markdown.parse(page(topic))
     _name_headings(tokens)
     _label_cells(tokens)
     for token in _inline(tokens):
@@ -63,14 +71,43 @@ def html_page(topic: str, directory: str = "") -> str:
         elif token.type == "image":
             token.attrs["src"] = _embedded(str(token.attrs["src"]))
     body = markdown.renderer.render(tokens, markdown.options, {})
-    title = text.partition("\n")[0].lstrip("# ")
-    return make_document(title, body, directory, menu=_menu(topic, tokens, directory))
+    return make_document(page_title(topic), body, directory, menu=_menu(topic, tokens, directory))
 
 
-def make_document(title: str, body: str, directory: str, *, menu: str = "") -> str:
+def search_page(query: str) -> str:
+    """Render the results of a search as an HTML document, with links relative to another page."""
+    words = search_words(query)
+    found = search(words)
+    if not found:
+        summary = "No section contains all of these words. Try fewer or shorter words."
+    elif len(found) == 1:
+        summary = "One section matches."
+    else:
+        summary = f"{len(found)} sections match."
+    if len(found) > _RESULTS_MAX:
+        summary += f" These are the first {_RESULTS_MAX}; add a word to narrow the search."
+    results = "".join(_result(section, words) for section in found[:_RESULTS_MAX])
+    title = f"Search for “{query}”"
+    body = f'<h1>{escape(title)}</h1>\n<p>{summary}</p>\n<ol class="results">\n{results}</ol>\n'
+    return make_document(title, body, "", menu=_menu("", [], ""), query=query)
+
+
+def _result(section: Section, words: list[str]) -> str:
+    passage = "".join(
+        f"<mark>{escape(part)}</mark>" if number % 2 else escape(part)
+        for number, part in enumerate(excerpt(section.text, words))
+    )
+    title = page_title(section.topic)
+    place = "" if title == section.heading else f" <small>{escape(title)}</small>"
+    link = f'<a href="{section.topic}#{section.anchor}">{escape(section.heading)}</a>'
+    return f"<li>{link}{place}<p>{passage}</p></li>\n"
+
+
+def make_document(title: str, body: str, directory: str, *, menu: str = "", query: str = "") -> str:
     """Wrap HTML in a complete page with the guide's style.
 
-    `directory` is the URL prefix of the guide's pages, relative to this page.
+    `directory` is the URL prefix of the guide's pages, relative to this page. A page with a `menu`
+    also gets the search field, which shows `query`.
     """
     return _DOCUMENT.format(
         title=escape(title),
@@ -78,7 +115,7 @@ def make_document(title: str, body: str, directory: str, *, menu: str = "") -> s
         directory=directory,
         body=body,
         menu=menu,
-        menu_link='<a class="to-menu" href="#menu">Menu</a>\n' if menu else "",
+        controls=_CONTROLS.format(directory=directory, query=escape(query)) if menu else "",
     )
 
 
@@ -95,9 +132,10 @@ def _menu(topic: str, tokens: list[Token], directory: str) -> str:
     )
 
     def item(name: str) -> str:
+        title = escape(page_title(name))
         if name != topic:
-            return f'<li><a href="{directory}{name}">{name}</a></li>'
-        return f'<li><a href="#" aria-current="page">{name}</a><ul>{sections}</ul></li>'
+            return f'<li><a href="{directory}{name}">{title}</a></li>'
+        return f'<li><a href="#" aria-current="page">{title}</a><ul>{sections}</ul></li>'
 
     groups = "".join(
         f"<p>{escape(group)}</p>\n<ul>{''.join(map(item, names))}</ul>\n"

@@ -53,9 +53,11 @@ class GuidePage(Request, frozen=True, kw_only=True):
 
     Attributes:
         topic: The name of the page.
+        search: Words to look for in the whole guide. The results are shown instead of the page.
     """
 
     topic: Line
+    search: Annotated[str, Meta(max_length=200)] = ""
 
 
 # --- the cluster and its acting version -----------------------------------------------------------

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.guide import contents, topics
+from peerupgrade.guide import contents, page_title, topics
 from tests.api.fake_node import FakeNode, serving
 
 # The beginnings of the texts that reach beyond their box, or beyond the window.
@@ -34,11 +34,23 @@ def test_the_menu_leads_to_a_legible_page_with_coloured_code(open_page, url, sch
     from axe_playwright_python.sync_playwright import Axe
 
     page = open_page(f"{url}/guide", color_scheme=scheme)
-    listed = [name for names in contents().values() for name in names]
+    listed = [page_title(name) for names in contents().values() for name in names]
     assert page.locator("nav a").all_inner_texts() == listed
-    page.click("nav >> text=embedding")
+    page.click("nav >> text=Run a node inside a Python program")
     page.click("nav >> text=The one rule")
     assert page.url.endswith("/guide/embedding#the-one-rule")
     colours = page.eval_on_selector_all("pre *", "all => all.map(e => getComputedStyle(e).color)")
     assert len(set(colours)) >= 4
     assert [one["id"] for one in Axe().run(page).response["violations"]] == []
+
+
+def test_the_keyboard_alone_leads_from_a_search_to_its_section(open_page, url):
+    page = open_page(f"{url}/guide", viewport={"width": 1280, "height": 800})
+    for _ in range(2):
+        page.keyboard.press("Tab")
+    page.keyboard.type("retire host\n")
+    page.wait_for_url("**/guide/index?search=retire+host")
+    assert page.input_value("[type=search]") == "retire host"
+    for key in (*["Tab"] * 5, "Enter"):
+        page.keyboard.press(key)
+    page.wait_for_url("**/guide/deploy#retire-a-host")
