@@ -22,10 +22,8 @@ from peerupgrade.base.reading.sources import variable_name
 from peerupgrade.base.wording.described import Described
 from peerupgrade.cli import _app
 from peerupgrade.cli.commands import GROUPS
-from peerupgrade.cli.options.strategy import option_name
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.history import HistoryKind
-from peerupgrade.core.model.rollout_options import OPTIONS
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.reasons import every_code
@@ -113,11 +111,6 @@ def _help(words: str) -> str:
     text = app.generate_docs(recursive=False, usage_name=f"peerupgrade {words}")
     _, _, text = text.partition("\n")  # without its heading
     return text.replace("```console", "```text").strip()
-
-
-def _strategy() -> str:
-    rows = ((f"`{option_name(declared)}`", declared.description) for declared in OPTIONS.values())
-    return _rows(("option", "meaning"), rows)
 
 
 def _exit_codes() -> str:
@@ -253,7 +246,6 @@ def _invariants() -> str:
 TABLES: Mapping[str, Callable[[], str]] = {
     "settings": _settings,
     "commands": _commands,
-    "strategy": _strategy,
     "exit-codes": _exit_codes,
     "http": _http,
     "library": library,

@@ -25,8 +25,9 @@ def prose(name):
     return re.sub(r"^```.*?^```", "", PAGES[name].read_text(), flags=re.MULTILINE | re.DOTALL)
 
 
-def test_the_contents_name_every_page_once_in_four_groups():
-    assert list(contents()) == ["Tutorials", "How-to guides", "Explanation", "Reference"]
+def test_the_contents_name_every_page_once_and_begin_with_the_three_uses():
+    first_pages = [names[0] for names in contents().values()]
+    assert first_pages[:3] == ["first-cluster", "embedding", "load-test"]
     listed = [name for names in contents().values() for name in names]
     assert sorted([*listed, "index"]) == list(topics())
 
@@ -69,7 +70,7 @@ def test_every_table_is_in_the_guide():
 
 def test_the_first_screen_of_the_readme_has_commands_that_run():
     lines = PAGES["README"].read_text().splitlines()
-    assert len(lines) <= 147
+    assert len(lines) <= 137
     commands, *_ = blocks("README")
     for command in commands.text.splitlines():
         assert lines.index(command) < 32

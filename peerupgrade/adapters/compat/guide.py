@@ -31,7 +31,10 @@ SECTIONS: Mapping[str, str] = {
 HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "architecture": {"": ("the-way-of-one-input",), "tests-and-benchmarks": ("work-on-it",)},
     "comparison": {"": ("which-one-do-i-need", "what-you-give-up")},
-    "containers": {"what-staying-available-costs": ("what-is-traded",)},
+    "containers": {
+        "": ("commands-without-a-node",),
+        "what-staying-available-costs": ("what-is-traded",),
+    },
     "deploy": {
         "": ("many-machines-over-ssh", "containers-on-one-machine", "checklist"),
         "change-settings-without-a-restart": ("change-settings-without-a-stop",),
@@ -46,6 +49,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "upgrade-the-nodes": ("upgrade-them",),
         "start-over": ("next", "begin-again"),
     },
+    "first-deploy": {"deploy-a-change": ("next",)},
     "frameworks": {
         "": (
             *("fastapi-and-starlette", "litestar-django-and-other-asgi-applications"),
@@ -54,8 +58,8 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     },
     "guarantees": {"": ("words",)},
     "index": {
-        "tutorials": ("learn-it",),
-        "how-to-guides": ("do-it",),
+        "run-a-node": ("learn-it", "tutorials"),
+        "operations": ("do-it", "how-to-guides"),
         "explanation": ("understand-it", "peerupgrade-and-others"),
         "reference": ("look-it-up",),
     },
@@ -71,6 +75,8 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     },
     "rollouts": {
         "": ("all-options", "intervene", "what-you-can-rely-on"),
+        "notifications": ("how-notifications-are-delivered",),
+        "ways-out": ("after-a-skip-or-an-abort",),
         "choose-the-time": ("only-at-night",),
         "keep-a-rollback-possible": ("keep-the-way-back-open", "try-the-new-behaviour-first"),
     },
@@ -82,7 +88,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     },
     "shared-data": {
         "new-fields": ("rehearse-it",),
-        "data-in-other-places": ("in-an-sql-database", "when-containers-start"),
+        "": ("data-in-other-places", "in-an-sql-database", "when-containers-start"),
     },
     "sql": {
         "write-the-revisions-by-hand": (
@@ -103,6 +109,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "two-releases-that-cannot-be-imported-together": ("programs-that-speak-over-the-network",),
     },
     "troubleshooting": {
+        "messages": ("commands",),
         "during-a-rollout": ("the-upgrade-does-not-finish",),
         "when-a-node-starts": ("a-node-does-not-start", "two-nodes-two-clusters"),
     },
