@@ -261,3 +261,10 @@ def test_few_of_a_thousand_nodes_ask_for_a_free_lock():
 
 def test_in_a_small_cluster_no_node_waits():
     assert max(ask_at_s(10)) <= 1.02
+
+
+@pytest.mark.parametrize(("has_running_jobs", "released_on"), [(False, [0, 1, 2]), (True, [])])
+def test_the_lock_is_left_to_expire_while_a_master_job_runs(has_running_jobs, released_on):
+    mastership = holding()
+    mastership.has_running_jobs = has_running_jobs
+    assert requests(mastership.resign(1.0, 0.0), ReleaseLock) == released_on
