@@ -339,6 +339,8 @@ def other_values(value):
             others = ["hold" if value == "pause" else "x" + value]  # a hold has no third kind
         case bytes():
             others = [b"x" + value]
+        case (int(), int()):
+            others = [value[::-1]]
         case tuple() | dict():
             others = [type(value)()]
         case _:
