@@ -6,9 +6,6 @@ script returns these notes together with its reply. To see the list while you wr
     scripts/test -p tests.contract.lua_branches tests/contract
 """
 
-import copy
-import functools
-import hashlib
 import re
 from importlib import resources
 
@@ -16,6 +13,7 @@ import pytest
 
 from peerupgrade.adapters.redis.connection import Commands
 from peerupgrade.adapters.redis.errors import ReplyError
+from tests.support.shims import change_scripts, read_posted_replies
 
 FOLDER = resources.files("peerupgrade.adapters.redis") / "lua"
 SOURCES = {path.name: path.read_text("utf-8") for path in FOLDER.iterdir()}
@@ -52,14 +50,11 @@ def with_notes(name, source):
     return _TOKEN.sub(wrap, source), branches
 
 
-@functools.cache
 def _noting(script):
-    script = copy.copy(script)
     for name, source in SOURCES.items():
-        script.source = script.source.replace(source, with_notes(name, source)[0])
-    script.source = _BEFORE + script.source + _AFTER
-    script.sha = hashlib.sha1(script.source.encode()).hexdigest()
-    return script
+        if source in script:
+            script = script.replace(source, with_notes(name, source)[0])
+    return _BEFORE + script + _AFTER
 
 
 def _text(value):
@@ -69,14 +64,21 @@ def _text(value):
 def pytest_configure():
     run = Commands.run
 
-    async def run_and_note(line, script, *rest):
-        branches, failure, reply = await run(line, _noting(script), *rest)
+    async def run_and_note(connection, *arguments):
+        branches, failure, reply = await run(connection, *arguments)
         taken.update(_text(branches).split(","))
         if failure:
             raise ReplyError(_text(failure))
         return reply
 
-    Commands.run = run_and_note
+    def note(reply):
+        if not reply.cancelled() and reply.exception() is None:
+            taken.update(_text(reply.result()[0]).split(","))
+
+    patch = pytest.MonkeyPatch()
+    patch.setattr(Commands, "run", run_and_note)
+    read_posted_replies(patch, note)
+    change_scripts(patch, _noting)
 
 
 def never_taken():

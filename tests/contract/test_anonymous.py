@@ -10,7 +10,7 @@ import pytest_asyncio
 from peerupgrade.adapters.memory_store.ledger import RECEIPTS_MAX, Ledger
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.keys import Keys
-from peerupgrade.core.messages.replies import Admitted, Done, Mismatch, Unverified
+from peerupgrade.core.messages.replies import Admitted, Done, Failed, Mismatch, Unverified
 from peerupgrade.core.messages.requests import Origin, Put, ReadRecord, Scan, SetHold, Write
 from peerupgrade.core.model.receipts import Receipt, is_anonymous
 from peerupgrade.errors import ConfigError
@@ -156,6 +156,16 @@ async def test_a_server_that_hides_a_part_of_its_identity(place, name, shim, mon
         assert (await store.call(FIRST)).verified
     (finding,) = await check_offers(link_to(place.url, name), Keys(name))
     assert "it is anonymous" in finding.text
+
+
+@pytest.mark.parametrize("role", ["slave", "replica"])
+async def test_nothing_is_read_from_a_demoted_server(place, name, role, monkeypatch):
+    async with store_of(place.url, name, timeout_s=20.0) as store:
+        await store.call(FIRST)
+        shim_scripts(monkeypatch, f"if command == 'INFO' then return 'role:{role}' end")
+        reply = await store.call(ReadRecord())
+    assert isinstance(reply, Failed)
+    assert "replica" in reply.reason
 
 
 @pytest.mark.parametrize("by_user", [False, True])

@@ -7,6 +7,7 @@ from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.requests import Claim, ReadRecord, SetHold
 from tests.contract.stage import HOUR_MS, SELF, V1, V2, RedisSide, admit, clock_ms, commit, formed
+from tests.support.shims import change_scripts
 from tests.support.values import replace
 
 pytestmark = pytest.mark.asyncio
@@ -49,6 +50,12 @@ async def test_the_last_acknowledgement_commits_the_raise_once(stage, level):
     assert 0 < stage.left_ms <= 1000
     assert await acting_after(stage, first, second, second) == V1
     assert await acting_after(stage, last, last) == V2
+
+
+async def test_a_server_that_logs_every_write_counts_acknowledgements(stage, monkeypatch):
+    without = "local redis = setmetatable({set_repl = false}, {__index = redis}) "
+    change_scripts(monkeypatch, lambda source: without + source)
+    assert await acting_after(stage, *await announced(stage)) == V2
 
 
 async def test_strangers_and_other_starts_or_floors_do_not_count(stage):

@@ -6,11 +6,9 @@ import os
 import pytest
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.adapters.redis import store
-from peerupgrade.adapters.redis.scripts import Script
-from peerupgrade.core.messages.requests import Admit
 from tests.contract.replay import Replay, simulate, simulate_clock_and_identity
 from tests.contract.stage import RedisSide
+from tests.support.shims import change_scripts
 
 # Set REPLAYED_SEEDS for a longer run, after a change of the scripts.
 LONG = range(2, int(os.environ.get("REPLAYED_SEEDS", "10")))
@@ -38,9 +36,8 @@ def test_a_simulated_run(seed, tmp_path, monkeypatch):
 
 
 def test_a_script_that_differs_is_noticed(tmp_path, monkeypatch):
-    wrong = Script("_clock", "_server", "_broadcast", "_prelude", "admit")
-    wrong.source = wrong.source.replace("now_ms = time[1] * 1000", "now_ms = 1 + time[1] * 1000")
-    monkeypatch.setitem(store._SCRIPTS, Admit, wrong)
+    clock = "time[1] * 1000 +"
+    change_scripts(monkeypatch, lambda source: source.replace(clock, f"{clock} 1 +"))
     events = simulate(0, monkeypatch)
     simulate_clock_and_identity(monkeypatch)
     with pytest.raises(AssertionError):  # with the right script, this seed passes above

@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from peerupgrade.adapters.redis.connection import Commands
+from peerupgrade.adapters.redis.connection import Commands, StoreConnection
 
 # With this variable, the contract tests run on servers that refuse INFO in scripts.
 IS_ANONYMOUS = bool(os.environ.get("TESTS_ANONYMOUS_STORE"))
@@ -27,15 +27,38 @@ def shim_scripts(monkeypatch, lua):
     local redis = setmetatable(
       {{call = via(redis.call), pcall = via(redis.pcall)}}, {{__index = redis}})
     """.split())  # fmt: skip
-    run = Commands.run
+    change_scripts(monkeypatch, lambda source: f"{shim} {source}")
+
+
+def change_scripts(monkeypatch, change):
+    """Send `change(source)` to the server in the place of each script."""
+    run, post, hashes = Commands.run, StoreConnection.post, {}
 
     @functools.cache
-    def shimmed(script):
-        script = copy.copy(script)
-        script.source = f"{shim} {script.source}"
-        script.sha = hashlib.sha1(script.source.encode()).hexdigest()
+    def changed(original):
+        script = copy.copy(original)
+        script.source = change(script.source)
+        script.sha = hashes[original.sha] = hashlib.sha1(script.source.encode()).hexdigest()
         return script
 
+    def post_changed(connection, *command, then=()):
+        """A member acknowledges a floor with the hash of the script that the master has run."""
+        post(connection, *(hashes.get(part, part) for part in command), then=then)
+
+    monkeypatch.setattr(StoreConnection, "post", post_changed)
     monkeypatch.setattr(
-        Commands, "run", lambda line, script, *rest: run(line, shimmed(script), *rest)
+        Commands, "run", lambda connection, script, *rest: run(connection, changed(script), *rest)
     )
+
+
+def read_posted_replies(monkeypatch, on_done):
+    """Call `on_done` with the future of each script whose reply a node would ignore."""
+    post = StoreConnection.post
+
+    def post_and_read(connection, *command, then=()):
+        if command[0] == b"EVALSHA":
+            connection.begin(*command).add_done_callback(on_done)
+            command, then = then, ()
+        post(connection, *command, then=then)
+
+    monkeypatch.setattr(StoreConnection, "post", post_and_read)
