@@ -1,14 +1,18 @@
-"""The Lua scripts pass their linter, and tests take each of their branches."""
+"""The Lua scripts pass their linter, and tests take each branch and notice each missing rule."""
 
+import re
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from peerupgrade.adapters.redis import data, first_format, gossip_key, lock, requirements, store
 from peerupgrade.adapters.redis.scripts import Script
 from tests.contract.lua_branches import SOURCES, with_notes
+from tests.contract.lua_mutants import MUTANTS, NOTICED_BY
+from tests.lab.sim.tags import tags
 from tests.support.servers import SERVERS, server_id
 
 # A script begins with shared parts, and need not use all of their functions and variables.
@@ -72,3 +76,45 @@ def test_every_branch_is_taken():
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-5000:]
     assert "\n0 branches of the scripts were never taken" in done.stdout
+
+
+def test_each_mutant_applies_and_names_a_test():
+    assert sorted(mutant.name for mutant in MUTANTS) == sorted(NOTICED_BY)
+    for mutant in MUTANTS:
+        assert mutant.apply(SOURCES[mutant.file]) != SOURCES[mutant.file]
+        file, test = NOTICED_BY[mutant.name].split("::")
+        assert f"def {test}(" in Path(__file__).with_name(file).read_text(), mutant.name
+
+
+def test_each_mutant_of_the_python_rules_has_a_twin():
+    in_python = {rule for rule, (path, _) in tags().items() if path.parent.name == "memory_store"}
+    assert in_python
+    assert in_python - {rule for mutant in MUTANTS for rule in mutant.rules.split(", ")} == set()
+
+
+def rules_in(text):
+    return set(re.findall(r"\bR\d+", text))
+
+
+def test_each_rule_that_a_script_names_has_a_mutant():
+    """A comment beside code needs a mutant of that line, or of the condition that leads there."""
+    missing = []
+    for file, source in SOURCES.items():
+        broken = [(source.count("\n", 0, m.span[0]) + 1, m) for m in MUTANTS if m.file == file]
+        first = 1
+        for number, line in enumerate(source.splitlines(), 1):
+            if line.lstrip().startswith(("if ", "elseif ", "local function ")):
+                first = number
+            is_code = not line.lstrip().startswith("--")
+            nearby = [m.rules for at, m in broken if not is_code or first <= at <= number]
+            missing += [f"{file}:{number} {r}" for r in rules_in(line) - rules_in(" ".join(nearby))]
+    assert missing == []
+
+
+@pytest.mark.trial
+def test_every_mutant_is_noticed():
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "tests.contract.lua_mutation"]
+    command += ["-p", "no:cacheprovider", "--tb=no", "tests/contract"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-5000:]
+    assert f"{len(MUTANTS)} mutants, 0 survive" in done.stdout

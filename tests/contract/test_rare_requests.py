@@ -5,7 +5,7 @@ import json
 import pytest
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from peerupgrade.core.messages.replies import Attached, Audited, Conflict, Done, Refused
+from peerupgrade.core.messages.replies import Admitted, Attached, Audited, Conflict, Done, Refused
 from peerupgrade.core.messages.requests import (
     Audit,
     Exclude,
@@ -16,8 +16,10 @@ from peerupgrade.core.messages.requests import (
     TakeSlot,
     Write,
 )
+from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.rules import Rule
 from tests.contract.stage import (
+    HOUR_MS,
     V1,
     V2,
     V3,
@@ -76,6 +78,29 @@ async def test_a_script_asks_again_for_the_slot_of_a_member_that_has_left(stage)
     await told(stage, TakeSlot("a", "ann", 1), Done)
     await told(stage, Leave("a", 1, "g"), Done)
     await told(stage, TakeSlot("a", "ann", 1), Done)
+
+
+async def test_a_member_with_a_slot_keeps_its_name_after_its_lease(stage):
+    await formed(stage, V1, admit(lease_ms=HOUR_MS))
+    await told(stage, TakeSlot("a", "ann", 1), Done)
+    await stage.let_time_pass()
+    await told(stage, admit("a", "other disk"), Refused, Rule.NAME_TAKEN)
+
+
+async def test_the_previous_release_may_join_on_standby_during_a_raise(stage):
+    await formed(stage, V1, admit(installed=V2))
+    await stage.call(commit(stage, floor=V2))
+    await told(stage, admit("b", "b1"), Admitted, Rule.INSTALLED_BELOW_FLOOR)
+
+
+async def test_only_an_end_that_says_something_about_the_release_is_a_crash(stage):
+    await formed(stage, V1, admit("standby", bake_ms=1))
+    await stage.call(admit("frozen", bake_ms=1, ephemeral=True, incarnation=1))
+    await stage.call(admit("orderly", bake_ms=1, process=ProcessReport(may_vanish=True)))
+    await stage.call(admit("serving", bake_ms=1))
+    for member in list(stage.state.members.values()):
+        await told(stage, Leave(member.id, member.incarnation, "g", has_failed=True), Done)
+    assert [crash.id for crash in stage.state.crashes] == ["serving"]
 
 
 @pytest.fixture
