@@ -120,6 +120,7 @@ _CHANGES = {
     ],
     "_stopped": [("R70 note", "kept[#kept + 1] = newer", "")],
     "admit": [
+        ("R33 health", "keeps and «request.health == ''»", "true"),
         ("R16c", _UNVERIFIED),
         ("R35", "if «not reverted»"),
         ("R36 level", "level_rule(request, record) ~= ''"),
