@@ -36,7 +36,7 @@ def older(name):
     [
         (
             older,
-            "n1, n2 and n10 have 1.0 installed, the newest version is 2.0",
+            "n1, n2 and n10 have 1.0 installed, but the newest version is 2.0",
             "install 2.0 on n1, n2 and n10, or exclude any that are gone for good",
         ),
         (
@@ -57,7 +57,7 @@ def older(name):
                 0,
             ),
             "drain failed on n1: no /srv/n1; the same holds for n2 and n10",
-            "peerupgrade upgrade skip n1; do the same for n2 and n10",
+            "peerupgrade upgrade skip n1; the same advice applies to n2 and n10",
         ),
     ],
     ids=["older", "away", "second verb", "output and command"],
@@ -66,6 +66,19 @@ def test_a_blocker_of_several_nodes_is_worded_for_all(describe, evidence, remedy
     (concern,) = find_concerns(for_three(describe))
     assert concern.evidence == evidence
     assert concern.remedy == remedy
+
+
+def test_nodes_that_have_died_together_form_one_group_although_their_seconds_differ():
+    text = "{} is unreachable; it last reached the store {} s ago; a has not heard from it for 8 s"
+    dead = [
+        Blocker(subject=name, evidence=text.format(name, silent_s))
+        for name, silent_s in (("b", 10), ("c", 9), ("d", 12))
+    ]
+    (concern,) = find_concerns(dead)
+    assert concern.evidence == (
+        "b, c and d are unreachable; they last reached the store 9 to 12 s ago;"
+        " a has not heard from them for 8 s"
+    )
 
 
 def test_the_headline_about_several_nodes_is_a_sentence():

@@ -220,7 +220,13 @@ function actionButton(action, subjects = []) {
   return h("button", { type: "button", "data-key": action, click: () => open(action, names) }, titleOf(action, names));
 }
 
-const titleOf = (action, names) => ACTIONS[action][0] + (names.length > 3 ? `: ${names.length} nodes` : names.length ? `: ${names.join(", ")}` : "");
+const FOR_SEVERAL = { retry: "Retry the failed step on", skip: "Skip", exclude: "Exclude" };
+
+function titleOf(action, names) {
+  if (names.length < 2) return [ACTIONS[action][0], ...names].join(": ");
+  return `${FOR_SEVERAL[action]} ${names.length > 3 ? `${names.length} nodes` : new Intl.ListFormat("en-GB").format(names)}`;
+}
+
 const buttons = (...shown) => (shown.flat(Infinity).some(Boolean) ? h("div", { class: "buttons" }, shown) : null);
 
 function field({ name, label, type = "text", required = false, value, min }) {

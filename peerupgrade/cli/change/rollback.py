@@ -126,7 +126,9 @@ def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     if plan.ok and plan.lowers:
         yield "first", f"nodes that have a prepare step get {version} ready, and keep serving"
         yield "at once", f"all nodes behave as {version}, no longer as {plain(plan.acting)}"
-    if plan.order:
+    if len(plan.order) == 1:
+        yield "then", f"{plain(plan.order[0])} gets {version}"
+    elif plan.order:
         yield "then", f"{', '.join(map(plain, plan.order))} get {version}, in this order"
     if plan.strategy is not None:
         yield "strategy", strategy_text(strategy_of(plan.strategy))

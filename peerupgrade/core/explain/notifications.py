@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.explain.several_nodes import shared_evidence, shared_remedy, without_name
+from peerupgrade.core.explain.several_nodes import grouping_key, shared_evidence, shared_remedy
 from peerupgrade.core.model.history import HistoryKind, change_text
 from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.raising.acting import DecisionKind
@@ -136,7 +136,7 @@ def new_blockers(
     waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
     new = {key: blocker for key, blocker in waiting if key not in notified}
     texts = {
-        key: without_name(blocker.subject, blocker.evidence, blocker.remedy)
+        key: grouping_key(blocker.subject, blocker.evidence, blocker.remedy)
         for key, blocker in new.items()
     }
     variants = Counter(
@@ -150,7 +150,8 @@ def new_blockers(
         key, first = next(iter(equal.items()))
         if now_ms - first.since_ms >= blocked_s * 1000:
             names = [blocker.subject for blocker in equal.values()]
-            evidence = shared_evidence(first.evidence, names, are_equal=bool(same_text))
+            seen = [blocker.evidence for blocker in equal.values()]
+            evidence = shared_evidence(seen, names, are_equal=bool(same_text))
             remedy = shared_remedy(first.remedy, names, are_equal=bool(same_text))
             text, at_ms = f"{evidence}; to do: {remedy}", first.since_ms
             notification = Notification(

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import zip_longest
 
 from peerupgrade.core.model.names import names_in_prose
 
@@ -18,24 +19,37 @@ _PLURAL_BEGINNINGS = {
     "\0 has not confirmed that it operates": "\0 have not confirmed that they operate",
     "\0 is ": "\0 are ",
     "\0 has ": "\0 have ",
+    "\0 was ": "\0 were ",
     "\0 does ": "\0 do ",
     "\0 supports ": "\0 support ",
     "\0 could ": "\0 could ",
     "the program of \0 is ": "the programs of \0 are ",
 }
+_PLURAL_CLAUSES = {
+    "; it last reached the store": "; they last reached the store",
+    "; it has stopped, and": "; they have stopped, and",
+    " has not heard from it for": " has not heard from them for",
+    "is expected back; the cluster waits for it": "are expected back; the cluster waits for them",
+}
+# Nodes that fail together differ in these times by a second or two.
+_SECONDS = re.compile(r"(the store|from it for|for another|ends in|ended) (\d+) s\b")
 _EXCLUDE_ONE, _EXCLUDE_SOME = "exclude it if it is gone", "exclude any that are gone"
 _AS_OBJECT = re.compile(r"[^:\0]*\b(on|start) \0( again| with |[:,;]|$)")
 _STILL_SINGULAR = re.compile(r"\b(it|its|the node|peerupgrade|(and|but) \w+s)\b")
 
 
-def without_name(name: str, *texts: str) -> str:
-    """Join texts with a node's name masked, so that those of different nodes can be compared."""
-    text = "\n".join(texts)
+def grouping_key(name: str, evidence: str, remedy: str) -> str:
+    """Return a text that is equal for blockers which differ only in their node and its times."""
+    return _without_name(name, _SECONDS.sub(r"\1", evidence) + "\n" + remedy)
+
+
+def _without_name(name: str, text: str) -> str:
     return re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", _NAME, text) if name else text
 
 
-def shared_evidence(evidence: str, names: Sequence[str], *, are_equal: bool) -> str:
-    """Extend the evidence about the first node to the others, whose own may be only similar."""
+def shared_evidence(texts: Sequence[str], names: Sequence[str], *, are_equal: bool) -> str:
+    """Merge the evidence about these nodes. `are_equal` says that it has one `grouping_key`."""
+    evidence = _with_ranges(texts) if are_equal else texts[0]
     others = names_in_prose([name for name in names[1:] if name])
     if not others:
         return evidence
@@ -51,18 +65,33 @@ def shared_remedy(remedy: str, names: Sequence[str], *, are_equal: bool) -> str:
     if len(names) == 1 or not are_equal:
         return remedy
     for_all = remedy.replace(_EXCLUDE_ONE, _EXCLUDE_SOME)
-    if _NAME not in without_name(names[0], remedy):
+    if _NAME not in _without_name(names[0], remedy):
         return for_all
-    return _in_plural(for_all, names) or f"{remedy}; do the same for {names_in_prose(names[1:])}"
+    others = names_in_prose(names[1:])
+    return _in_plural(for_all, names) or f"{remedy}; the same advice applies to {others}"
+
+
+def _with_ranges(texts: Sequence[str]) -> str:
+    """Return the first text, with each time replaced by its range in all the texts."""
+    columns = zip_longest(*(_SECONDS.findall(text) for text in texts))
+
+    def widen(found: re.Match[str]) -> str:
+        seconds = [int(time[1]) for time in next(columns) if time]
+        least, most = min(seconds), max(seconds)
+        return found[0] if least == most else f"{found[1]} {least} to {most} s"
+
+    return _SECONDS.sub(widen, texts[0])
 
 
 def _in_plural(text: str, names: Sequence[str]) -> str:
     """Return a text about the first node as one about all; "" if it is too intricate for that."""
-    text = without_name(names[0], text)
+    text = _without_name(names[0], text)
     if beginning := next(filter(text.startswith, _PLURAL_BEGINNINGS), ""):
         text = _PLURAL_BEGINNINGS[beginning] + text.removeprefix(beginning)
     elif not _AS_OBJECT.match(text):
         return ""
+    for singular, plural in _PLURAL_CLAUSES.items():
+        text = text.replace(singular, plural)
     if text.count(_NAME) > 1 or _STILL_SINGULAR.search(text):
         return ""
     return text.replace(_NAME, names_in_prose(names))

@@ -68,7 +68,7 @@ def older_version(
         older_version.code,
         member.id,
         since_ms,
-        f"{member.id} has {member.installed} installed, the newest version is {highest}",
+        f"{member.id} has {member.installed} installed, but the newest version is {highest}",
         action,
         may_be_gone=not (not_rolled_back or was_downgraded or removal),
         offers=Offer.ROLLBACK if removal == ABORT_ROLLBACK and not member.ephemeral else Offer.NONE,

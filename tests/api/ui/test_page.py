@@ -282,8 +282,8 @@ def test_it_says_first_that_somebody_is_needed(open_page, node, url):
     assert text(page).count("no room") == 1  # equal errors are told once
     assert page.locator(".cells .urgent").count() == 40
     assert page.locator("#banner button").all_inner_texts() == [
-        "Retry the failed step: 40 nodes",
-        "Skip the node: 40 nodes",
+        "Retry the failed step on 40 nodes",
+        "Skip 40 nodes",
         "Roll back all nodes",
     ]
 
