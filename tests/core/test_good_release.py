@@ -91,6 +91,12 @@ def test_a_master_finds_the_good_release_again_that_an_older_one_has_dropped():
     assert decision.record.rollout.last_good == V("1.5")
 
 
+def test_a_rollback_that_knows_the_good_release_goes_on_without_noting_it_again():
+    back = rollout(rollback=True, last_good=V("1.5"))
+    decision = rollout_decision(view(*having("1.5", "1.5"), rollout=back), NOW_MS, ())
+    assert decision.record.rollout is None
+
+
 # --- who goes back --------------------------------------------------------------------------------
 
 

@@ -268,3 +268,29 @@ def test_the_lock_is_left_to_expire_while_a_master_job_runs(has_running_jobs, re
     mastership = holding()
     mastership.has_running_jobs = has_running_jobs
     assert requests(mastership.resign(1.0, 0.0), ReleaseLock) == released_on
+
+
+def test_a_master_that_makes_way_names_its_successor_in_the_release():
+    effects = holding().make_way(1.0, "b")
+    assert {e.request.successor for e in effects if isinstance(e, CallLock)} == {"b"}
+
+
+def test_the_named_successor_has_a_head_start():
+    assert requests(made().receive_release(1.0, "a"), AcquireLock) == [0, 1, 2]
+    (usual,), (behind,) = made().receive_release(1.0), made().receive_release(1.0, "b")
+    assert behind.at_s == pytest.approx(usual.at_s + 0.3)
+
+
+def test_a_node_that_has_won_in_place_of_the_successor_names_none_for_a_while():
+    mastership = holding()
+    mastership.receive_release(0.0, "b")
+    assert mastership.make_way(1.0, "b") == []
+    assert mastership.may_make_way(1.0)
+    assert mastership.may_make_way(5.0, "b")
+
+
+def test_a_node_that_has_made_way_contends_early_only_if_it_is_named():
+    mastership = holding()
+    mastership.make_way(1.0, "b")
+    assert mastership.receive_release(1.1) == []
+    assert requests(mastership.receive_release(1.2, "a"), AcquireLock)
