@@ -13,6 +13,7 @@ from peerupgrade.adapters.redis.client import StoreClient
 from peerupgrade.adapters.redis.errors import ProtocolError, ReplyError
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import parse_store_url
+from peerupgrade.adapters.time_limits import STEPS
 from peerupgrade.errors import UnavailableError
 from tests.support.server import answering, greet
 
@@ -238,3 +239,47 @@ async def test_a_primary_that_lacks_replicas_is_looked_up_from_time_to_time(serv
                 await write()
     assert connections[0] is connections[1] is connections[2] is not connections[3]
     await store.aclose()
+
+
+@pytest_asyncio.fixture
+async def silent_url():
+    """A server that answers only the login. A test hands any further bytes to the connection."""
+    async with answering(greet) as port:
+        yield f"redis://127.0.0.1:{port}"
+
+
+@pytest_asyncio.fixture
+async def impatient(silent_url):
+    """A connection that has had time for its login, but waits only a moment for each reply."""
+    async with connection_to(silent_url, timeout_s=2.0) as connection:
+        await asyncio.sleep(connection.timeout_s / STEPS)  # the login's last step ends first
+        connection.timeout_s = 0.01
+        yield connection
+
+
+async def trickle(connection, pieces):
+    """Deliver one piece in each step of the time limit. A busy machine slows both alike."""
+    for piece in pieces:
+        connection.data_received(piece)
+        await asyncio.sleep(connection.timeout_s / STEPS)
+
+
+async def test_messages_do_not_postpone_the_deadline_of_a_reply(impatient):
+    reply = impatient.begin("PING")
+    await trickle(impatient, [b">3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\n1\r\n"] * 4 * STEPS)
+    assert reply.done()
+    assert isinstance(reply.exception(), TimeoutError)
+
+
+async def test_no_deadline_passes_while_replies_or_their_parts_arrive(impatient):
+    many = 4 * STEPS
+    replies = asyncio.gather(*(impatient.begin("GET", "k") for _ in range(many + 1)))
+    await trickle(impatient, [*[b":1\r\n"] * many, b"+", *[b"a"] * many, b"\r\n"])
+    assert await replies == [*[1] * many, "a" * many]
+
+
+async def test_a_closed_client_does_not_connect_again(silent_url):
+    async with aclosing(StoreClient(link_to(silent_url), timeout_s=5.0)) as store:
+        await store.aclose()
+        with pytest.raises(UnavailableError, match="cannot ask: the connection was closed"):
+            await store.begin("ask")

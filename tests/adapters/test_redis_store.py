@@ -1,5 +1,7 @@
 """The store sends a node its record only when that is new."""
 
+from contextlib import aclosing
+
 import pytest
 from redis.asyncio import Redis
 
@@ -9,6 +11,7 @@ from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.requests import Init, ReadRecord, ReleaseHold, SetHold
+from tests.support.server import answering, greet
 
 pytestmark = pytest.mark.asyncio
 
@@ -34,3 +37,15 @@ async def test_a_record_is_sent_only_to_those_who_do_not_have_it(tmp_path, monke
         assert (await one.call(ReadRecord())).record is None
         await one.aclose()
         await other.aclose()
+
+
+async def test_a_failure_names_the_request():
+    async def refuse(reader, writer):
+        await greet(reader, writer)
+        await reader.read(1000)
+        writer.close()
+
+    async with answering(refuse) as port:
+        link = RedisLink(parse_store_url(f"redis://127.0.0.1:{port}"), timeout_s=5.0, slot_key="k")
+        async with aclosing(RedisStore(link, "known", timeout_s=5.0)) as store:
+            assert (await store.call(ReadRecord())).reason.startswith("cannot read: ")

@@ -12,6 +12,7 @@ from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.runtime.node import internals_of
+from peerupgrade.testing import Cluster, VirtualTimeLoop
 from tests.support.waiting import WAIT_S
 
 PROGRAM = """
@@ -114,3 +115,25 @@ async def test_an_end_is_judged_and_leaves_no_member(witness, tmp_path, code, st
             process.kill()
     snapshot = (await internals_of(witness).connected.ports.store.call(ReadSnapshot())).snapshot
     assert (list(snapshot.members), len(snapshot.crashes)) == ([witness.settings.name], crashes)
+
+
+@pytest.mark.parametrize(
+    ("has_started", "status", "is_excused"),
+    [(True, 200, True), (False, 200, False), (True, 500, False)],
+)
+def test_a_request_to_end_excuses_only_a_program_that_works(has_started, status, is_excused):
+    async def after_the_request():
+        node = Node(Settings(ephemeral=True, changes=[]), connect=Cluster().connect)
+        node.expect_startup()
+        async with node:
+            if has_started:
+                node.startup_done()
+                for _ in range(60):  # a minute of requests, on the virtual clock
+                    internals_of(node).answers.count(status)
+                    await asyncio.sleep(1)
+            await internals_of(node).process.announce_end()
+            return await internals_of(node).connected.ports.store.call(ReadSnapshot())
+
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        (member,) = runner.run(after_the_request()).snapshot.members.values()
+    assert member.process.may_vanish == is_excused
