@@ -48,11 +48,13 @@ def test_the_guide_makes_any_command_a_member(tmp_path, sqlite):
     python(home, "member.py", *command, PEERUPGRADE_STANDALONE="true")
 
 
-def run_in_example(tmp_path, module, **variables):
+def run_in_example(tmp_path, *modules, is_in_memory=False, **variables):
     home = shutil.copytree(EXAMPLE, tmp_path / "club")
-    tests = Path(__file__).with_name(f"django_{module}.py")
+    if is_in_memory:  # thousands of commits would wait for the disk
+        edit(home / "settings.py", "club.sqlite3", ":memory:")
+    tests = [Path(__file__).with_name(f"django_{module}.py") for module in modules]
     options = ("--tb=short", "-pno:cacheprovider", f"--basetemp={tmp_path / 'cases'}")
-    python(home, "-m", "pytest", tests, *options, DJANGO_SETTINGS_MODULE="settings", **variables)
+    python(home, "-m", "pytest", *tests, *options, DJANGO_SETTINGS_MODULE="settings", **variables)
 
 
 @pytest.mark.parametrize(
@@ -73,8 +75,8 @@ def test_the_cases(module, database, tmp_path, request):
     run_in_example(tmp_path, module)
 
 
-def test_a_deploy_that_would_lose_writes_is_refused(tmp_path, postgresql):
-    run_in_example(tmp_path, "waiting", PYTEST_ADDOPTS="-k copy")
+def test_the_rules_of_a_deploy_on_sqlite(tmp_path, sqlite):
+    run_in_example(tmp_path, "plans", "waiting", "operations", is_in_memory=True)
 
 
 @pytest.mark.trial
