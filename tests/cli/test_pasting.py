@@ -55,3 +55,19 @@ def test_a_node_may_be_named_like_a_part_of_a_sentence(rest):
 def test_an_error_has_no_control_characters(capsys):
     cli.main(["guide", "sql", "a", "\x1b[31m"])
     assert "\\x1b[31m" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("command", "completed"),
+    [
+        ("why", "why --server 'http://[::1]:1' --cluster blue"),
+        ("why --cluster red", "why --cluster red --server 'http://[::1]:1'"),
+        ("why --node a", "why --node a --cluster blue"),
+        ("why there", "why --cluster blue there"),
+        ("why on a", "why --cluster blue on a"),
+        ("guide sql", "guide sql"),
+    ],
+)
+def test_a_command_gets_the_options_that_apply_to_it_quoted_for_a_shell(command, completed):
+    keep_options({"--server": "http://[::1]:1", "--cluster": "blue"})
+    assert pasteable(f"peerupgrade {command}") == f"peerupgrade {completed}"

@@ -1,6 +1,7 @@
 """`replace_column` and `remove_column` serve two releases at once."""
 
 import threading
+from types import ModuleType, SimpleNamespace
 
 import pytest
 import sqlalchemy as sa
@@ -9,6 +10,7 @@ from sqlalchemy.exc import DBAPIError, IntegrityError
 
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.columns import batches, filling
+from peerupgrade.integrations.sql.columns.waivers import Waivers, waiver
 from tests.support.guide import programs
 from tests.support.waiting import wait_until
 
@@ -268,3 +270,21 @@ def test_an_open_connection_writes_after_another_column_was_dropped(project):
             elif n == 8:
                 project.sql("ALTER TABLE account DROP phone")
     assert project.columns() == {"euros", "n", "extra"}
+
+
+@postgresql
+def test_a_colon_in_the_name_of_the_key_is_not_taken_for_a_parameter(project, monkeypatch):
+    project.begin()
+    project.sql("INSERT INTO account (id, euros) VALUES (2, 8), (3, 9)")
+    project.sql('ALTER TABLE account RENAME id TO ":id"')
+    monkeypatch.setattr(batches, "ROWS", 2)
+    project.change(CENTS)
+    assert project.sql("SELECT cents FROM account") == [(700,), (800,), (900,)]
+
+
+@pytest.mark.parametrize("name", ["by_euros", 'the "best"', "größe", "a\\b", "a\x1b\u2028b"])
+def test_a_pasted_waiver_names_its_object(name):
+    line, module = waiver("ignored_dependents", name), ModuleType("revision")
+    assert line.isprintable()
+    exec(line, vars(module))
+    assert Waivers.of(SimpleNamespace(module=module)).ignored_dependents == {name}

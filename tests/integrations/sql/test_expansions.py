@@ -1,6 +1,7 @@
 """An expansion leaves both releases able to write, or is refused in one sentence."""
 
 import re
+from unittest import mock
 
 import pytest
 import sqlalchemy as sa
@@ -9,6 +10,7 @@ from sqlalchemy.exc import DBAPIError, IntegrityError
 
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.columns import batches
+from peerupgrade.integrations.sql.columns.batches import Batch
 
 both = pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 postgresql = pytest.mark.parametrize("dialect", ["postgresql"])
@@ -117,6 +119,19 @@ def test_a_mere_owner_fills_without_setting_off_triggers(project):
     project.finish()
     assert project.sql("SELECT * FROM account") == [(1, None, 7)]
     assert project.sql("UPDATE account SET id = id RETURNING fax") == [("1",)]
+
+
+@postgresql
+def test_a_mere_owner_resumes_a_fill_beside_a_trigger_and_a_deferred_key(project):
+    project.connect_as("owner")("GRANT CREATE ON SCHEMA public TO owner")
+    project.sql("CREATE TABLE bank (id int PRIMARY KEY); INSERT INTO bank VALUES (7)")
+    project.begin("integer", TRIGGER.format("NEW.fax = 1", "UPDATE"))
+    interrupted = mock.patch.object(Batch, "run", side_effect=KeyboardInterrupt)
+    with interrupted, pytest.raises(KeyboardInterrupt):
+        project.change(RENAME)
+    project.sql("ALTER TABLE account ADD FOREIGN KEY (balance) REFERENCES bank INITIALLY DEFERRED")
+    project.upgrade()
+    assert project.sql("SELECT fax, balance FROM account") == [(None, 7)]
 
 
 @postgresql

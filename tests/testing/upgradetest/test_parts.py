@@ -2,6 +2,7 @@
 
 import gzip
 import subprocess
+from itertools import pairwise
 from types import SimpleNamespace
 
 import aiohttp
@@ -12,6 +13,7 @@ from yarl import URL
 
 from peerupgrade.errors import ConfigError
 from peerupgrade.testing.upgradetest.answers import changed_places, facts_of
+from peerupgrade.testing.upgradetest.database.column_types import holds
 from peerupgrade.testing.upgradetest.environment import filled, inherited
 from peerupgrade.testing.upgradetest.plan import read_plan
 from peerupgrade.testing.upgradetest.processes import Process, failing_at_any_line
@@ -152,3 +154,58 @@ async def test_the_proxy_alternates_and_changes_nothing():
         (new, 502),
     ]
     assert seen[0].kind == seen[1].kind
+
+
+@pytest.mark.parametrize(
+    ("options", "missing"),
+    [
+        ({"prepare": "a", "worker": "b"}, "run"),
+        ({"prepare": "a", "check": "b"}, "run"),
+        ({"check": "a", "run": " "}, "run"),
+        ({}, "prepare"),
+    ],
+)
+def test_a_plan_names_the_command_that_it_lacks(tmp_path, options, missing):
+    with pytest.raises(ConfigError, match=f"--{missing} is missing"):
+        read_plan(tmp_path / "absent.toml", {"from": "main"} | options)
+
+
+@pytest.mark.parametrize(
+    "growing",
+    [
+        ("TINYINT", "SMALLINT", "MEDIUMINT", "INT", "BIGINT", "DECIMAL(19)", "NUMERIC"),
+        ("INT UNSIGNED", "BIGINT"),
+        ("NUMERIC(5, 2)", "NUMERIC(6, 3)", "NUMERIC(7, 3)"),
+        ("REAL", "DOUBLE PRECISION"),
+        (
+            "CHAR(9)",
+            "TINYTEXT COLLATE latin1_bin",
+            "VARCHAR(256)",
+            "TEXT",
+            "MEDIUMTEXT",
+            "LONGTEXT",
+        ),
+        ("VARBINARY(9)", "BLOB", "LONGBLOB"),
+        ("INT[]", "BIGINT[]"),
+    ],
+)
+def test_a_type_can_replace_a_smaller_one_but_not_a_larger_one(growing):
+    for small, large in pairwise(growing):
+        assert holds(large, small)
+        assert not holds(small, large)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "are_alike"),
+    [
+        ("BOOL", "BOOLEAN", True),
+        ("DATETIME(6)", "TIMESTAMP WITHOUT TIME ZONE", True),
+        ("", "INT", True),
+        ("INT", "INT UNSIGNED", False),
+        ("INT", "INT[]", False),
+        ("NUMERIC(5, 2)", "NUMERIC(5, 3)", False),
+        ("TEXT", "BLOB", False),
+    ],
+)
+def test_types_that_replace_each_other_both_ways_or_not_at_all(one, other, are_alike):
+    assert holds(one, other) == holds(other, one) == are_alike

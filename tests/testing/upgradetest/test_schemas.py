@@ -1,8 +1,9 @@
 """Each change of a schema, on each database. The old release's own statements are the reference."""
 
 import getpass
+import sqlite3
 import subprocess
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import product
 from uuid import uuid4
 
@@ -17,6 +18,8 @@ from peerupgrade.testing.upgradetest.database.locations import (
     read_database,
     refuse_inherited_data,
 )
+from peerupgrade.testing.upgradetest.database.schema import UniqueKey
+from peerupgrade.testing.upgradetest.database.sqlite import read_sqlite
 from peerupgrade.testing.upgradetest.result import NotTestedError
 from tests.integrations.sql.conftest import Project
 from tests.support.postgres import IS_INSTALLED, postgres
@@ -264,3 +267,19 @@ def test_the_operations_for_alembic_raise_no_alarm(url, tmp_path, column, operat
     project.change(operation)
     assert read(url) != before
     assert found(before, read(url)) == {}
+
+
+def test_every_unique_key_of_an_sqlite_table_is_read(tmp_path):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.executescript("""
+            CREATE TABLE t (id integer PRIMARY KEY, A UNIQUE, b, c);
+            CREATE INDEX plain ON t (b);
+            CREATE UNIQUE INDEX pair ON t (c, b) WHERE ("C" > 0);
+            CREATE UNIQUE INDEX computed ON t (a, /* ) */ COALESCE([b], 'X') DESC);
+        """)
+    assert read_sqlite(tmp_path / "db").tables["t"].unique_keys == {
+        UniqueKey(("id",)),
+        UniqueKey(("a",)),
+        UniqueKey(("b", "c"), "c > 0"),
+        UniqueKey(("a", "coalesce(b, 'X')")),
+    }
