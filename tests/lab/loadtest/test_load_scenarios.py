@@ -23,10 +23,10 @@ HURRY = """
 from peerupgrade.lab.loadtest import crowd, scenario_run
 scenario_run._REST_S = 0.2
 """
-AN_HOUR_AHEAD = """
+HOURS_AHEAD = """
 import os, time
-if os.environ.get("HOST") == "b":
-    time.monotonic = lambda real=time.monotonic: real() + 3600
+if ahead_s := {"a": 7200, "b": 3600}.get(os.environ.get("HOST")):
+    time.monotonic = lambda real=time.monotonic: real() + ahead_s
 """
 EARLY = """
 from peerupgrade import Node
@@ -68,7 +68,7 @@ async def test_all_scenarios_run_on_hosts_with_the_users_servers(tmp_path):
         found = load_test(
             "--scenario all --nodes 4 --versions 1 --processes 1 --hosts a,b",
             *("--launcher", LAUNCHER, "--config", config, "--report", report),
-            env=with_code(tmp_path, AN_HOUR_AHEAD + HURRY),
+            env=with_code(tmp_path, HOURS_AHEAD + HURRY),
         )
         for server in (store, one, other):
             with Redis.from_url(server.url) as client:
@@ -77,7 +77,8 @@ async def test_all_scenarios_run_on_hosts_with_the_users_servers(tmp_path):
                 password = client.get_connection_kwargs()["password"]
                 assert password not in json.dumps(found) + report.read_text()
     jsonschema_rs.validate(schema_of("load-test scenario"), found)
-    assert found["conditions"]["clock_offsets_ms"]["b"] == pytest.approx(3_600_000, abs=1000)
+    offsets_ms = found["conditions"]["clock_offsets_ms"]
+    assert offsets_ms == pytest.approx({"a": 7_200_000, "b": 3_600_000}, abs=1000)
     assert [scenario["name"] for scenario in found["scenarios"]] == list(SCENARIOS)
     for scenario in found["scenarios"]:
         (measured,) = scenario["raises"]

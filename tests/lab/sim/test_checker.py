@@ -1,22 +1,27 @@
 """The simulator's checker: what it remembers of a store that has lost writes."""
 
+from contextlib import nullcontext
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 
+from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Refused, View
 from peerupgrade.core.messages.requests import Admit, Attach, Claim, Init
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, Tombstone
-from peerupgrade.core.model.rollout import Rollout, Turn
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
 from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.checks.registrations import Registrations
+from peerupgrade.lab.sim.checks.rollout_check import RolloutCheck
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
-from peerupgrade.lab.sim.machines.observed import StoreServed
+from peerupgrade.lab.sim.machines.observed import NodeStarted, StepBegins, StepRan, StoreServed
 from peerupgrade.lab.sim.world import World
 from tests.core.builders import V, member, record
+from tests.core.rollouts import at
 from tests.support.values import replace
 
 
@@ -163,3 +168,14 @@ def test_every_turn_that_is_given_with_others_is_checked():
     checks = rollouts_with({"a": "1.3", "b": "1.3"})
     checks.turns_given(world, store, committed)
     assert checks.upgraded == {"1.2": {"1.5", "1.5.1"}}
+
+
+@pytest.mark.parametrize("token", ["kept", ""], ids=["same disk", "new disk"])
+def test_a_step_may_run_again_after_a_restart_only_if_the_disk_was_lost(world, token):
+    check, machine = RolloutCheck(Coverage()), world.machines["a"]
+    order = TurnStepOrder(at(TurnStep.DRAIN))
+    check.observe(world, StepRan(machine, order))
+    machine.disk = replace(machine.disk, token=token)
+    check.observe(world, NodeStarted(machine))
+    with pytest.raises(ViolationError, match="S19") if token else nullcontext():
+        check.observe(world, StepBegins(machine, order))

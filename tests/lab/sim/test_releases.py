@@ -1,9 +1,11 @@
 """Every kind of bad release, crossed with everything else that happens to a rollout."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
 
+from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.releases.programs import Flaw
 from peerupgrade.lab.sim.releases.scenario import Mishap, ScenarioRun, draw_scenario
@@ -32,3 +34,15 @@ def test_a_raise_waits_for_a_node_whose_upgrade_the_store_had_lost(seed):
     rng, coverage = Random(seed), Coverage()
     ScenarioRun(draw_scenario(rng, mishap=Mishap.LOST_WRITES), rng, coverage).play()
     assert coverage.exercised["S50 a successful wait is true"]
+
+
+@pytest.mark.parametrize(
+    ("mishap", "deaths"), [(Mishap.NONE, 0), (Mishap.REBOOT, 1), (Mishap.DEAD_HOST, 1)]
+)
+def test_a_machine_dies_if_the_scenario_says_so(mishap, deaths):
+    rng = Random(1)
+    scenario = draw_scenario(rng, Flaw.NEVER_HEALTHY, mishap)
+    scenario = replace(scenario, strategy=Strategy(on_unhealthy=OnUnhealthy.ALL))
+    run = ScenarioRun(scenario, rng, Coverage(), tracing=True)
+    run.play()
+    assert sum(line.endswith(" dies") for line in run.world.story) == deaths
