@@ -6,11 +6,13 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from peerupgrade.adapters.ports import Traffic
+from peerupgrade.api.node_output import NodeEvent, OutputLine
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
+from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
@@ -21,11 +23,8 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.rollout.commands import OperatorCommand
 from peerupgrade.errors import ConfigError
-
-if TYPE_CHECKING:  # an embedded node imports this module, but loads these only for operators
-    from peerupgrade.core.data.rehearsal import Rehearsal
-    from peerupgrade.core.rollout.commands import OperatorCommand
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,37 +49,6 @@ class ClusterReport:
     snapshot: Snapshot | None
     now_ms: int
     liveness: Liveness = ALL_ALIVE
-
-
-@dataclass(frozen=True, slots=True)
-class NodeEvent:
-    """Something that happened on a node, as listed in its event stream.
-
-    `revision` is the number of the newest change to the cluster's state that the node knew then.
-    `event` and `detail` are for programs, and `sentence` says the same to people.
-    """
-
-    at_ms: int
-    node: str
-    event: str
-    detail: str
-    revision: int
-    sentence: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class OutputLine:
-    """A line printed by the agent's program, or by a command of an upgrade step.
-
-    Attributes:
-        id: The time of the line in microseconds since 1970, made unique and ascending.
-        source: `program`, or the name of the setting whose command printed the line.
-        text: The line, with secrets masked.
-    """
-
-    id: int
-    source: str
-    text: str
 
 
 class NodeView(Protocol):

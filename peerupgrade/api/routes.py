@@ -22,7 +22,8 @@ from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
 from peerupgrade.api.late_import import import_in_thread
-from peerupgrade.api.node_view import ClusterReport, NodeEvent, NodeView
+from peerupgrade.api.node_output import NodeEvent
+from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.plain_page import plain_page
 from peerupgrade.api.screen_words import vocabulary
 from peerupgrade.api.structs import conversion, members, requests, status, upgrade

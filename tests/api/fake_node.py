@@ -6,7 +6,8 @@ import threading
 from collections import Counter
 
 from peerupgrade.adapters.ports import SendFault, Traffic
-from peerupgrade.api.node_view import ClusterReport, NodeEvent, OutputLine
+from peerupgrade.api.node_output import NodeEvent, OutputLine
+from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.server import HttpServer
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.tokens import Scope, Token

@@ -15,7 +15,7 @@ from pathlib import Path
 from threading import Lock
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.api.node_view import OutputLine
+from peerupgrade.api.node_output import OutputLine
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.wording.secrecy import masked
 

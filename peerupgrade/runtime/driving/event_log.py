@@ -7,7 +7,7 @@ import logging
 from collections.abc import AsyncGenerator
 
 from peerupgrade.adapters.clock import unix_ms
-from peerupgrade.api.node_view import NodeEvent
+from peerupgrade.api.node_output import NodeEvent
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.model.events import EventName

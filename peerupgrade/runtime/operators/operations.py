@@ -13,7 +13,8 @@ from peerupgrade.adapters.ports import Traffic
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.time_limits import listening_for
 from peerupgrade.api.late_import import import_in_thread
-from peerupgrade.api.node_view import ClusterReport, NodeEvent, OutputLine
+from peerupgrade.api.node_output import NodeEvent, OutputLine
+from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.wording.secrecy import masked

@@ -12,7 +12,7 @@ from math import inf
 from typing import TypeAlias, assert_never
 
 from peerupgrade.adapters.ports import Store
-from peerupgrade.api.node_view import OutputLine
+from peerupgrade.api.node_output import OutputLine
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.core.messages.effects import (
