@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from peerupgrade.adapters.addresses import addresses_of, is_local, to_text
@@ -18,11 +19,13 @@ from peerupgrade.adapters.threads import in_thread
 from peerupgrade.api.certificates import ServerCertificate
 from peerupgrade.api.discovery import is_published, publish, withdraw
 from peerupgrade.api.listener import Listener, open_listener
-from peerupgrade.api.node_view import NodeView
 from peerupgrade.api.tokens import Scope, Token, read_tokens
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.operators.on_demand import server_class
 from peerupgrade.settings import Settings, is_loopback, is_wildcard, split_address
+
+if TYPE_CHECKING:  # an embedded node loads this module only for its first client
+    from peerupgrade.api.node_view import NodeView
 
 log = logging.getLogger("peerupgrade")
 
