@@ -533,7 +533,7 @@ def test_each_missing_safeguard_is_a_warning():
     (blind,) = warned(*members)
     assert "on b2 and b10:" in blind
     assert [one.partition(":")[0] for one in warned(*members, soak_ms=0, bake_ms=0)] == [
-        "no health checks on b2, b10",
+        "no health checks on b2 and b10",
         "no soak time",
         "no bake time",
     ]
