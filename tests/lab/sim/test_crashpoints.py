@@ -50,7 +50,7 @@ PASSING = (
 
 
 def any_of(kind):
-    return kind(*[None] * len(field_names(kind)))
+    return kind(**dict.fromkeys(field_names(kind)))
 
 
 def test_every_effect_and_request_is_a_crash_point_or_has_no_effects():
