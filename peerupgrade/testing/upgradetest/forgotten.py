@@ -2,7 +2,8 @@
 
 Theory of operation: Django and Alembic can compare models with migrations. If the plan calls one of
 them, the same call is repeated with the subcommand that compares. Many projects have differences
-that they live with, so only those count that the old release does not have.
+that they live with, so only those count that the old release does not have. Django also reports
+what never reaches the database, such as a help text, so it is then asked which columns differ.
 
 With any other tool, the changed files are searched for columns that the database lacks. That search
 knows only the plainest declarations and statements, because a false alarm would stop a deploy.
@@ -11,6 +12,7 @@ knows only the plainest declarations and statements, because a false alarm would
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -19,15 +21,39 @@ from peerupgrade.testing.upgradetest.differences import changed_files, code_in, 
 from peerupgrade.testing.upgradetest.result import Incompatibility
 from peerupgrade.testing.upgradetest.site import COMPARISON, NEW, OLD, Site
 
+_MAKEMIGRATIONS = "makemigrations --check --dry-run --noinput"
 _COMPARISONS = {
     r"(.*(?:manage\.py|django-admin|-m django)) +migrate\b"
-    r"(?:( --settings[= ]\S+)|( --pythonpath[= ]\S+)|.)*": (
-        r"\1 makemigrations --check --dry-run --noinput\2\3"
-    ),
+    r"(?:( --settings[= ]\S+)|( --pythonpath[= ]\S+)|.)*": rf"\1 {_MAKEMIGRATIONS}\2\3",
     r"(.*\b(?:alembic(?: .*)?|flask .*\bdb)) +upgrade\b(?:.*( (?:-d|--directory)[= ]\S+))?.*": (
         r"\1 check\2"
     ),
 }
+# This runs in the release's own Python, which need not have peerupgrade.
+_PRINT_CHANGED_FIELDS = """
+from django.apps import apps
+from django.db import connection
+from django.db.migrations.loader import MigrationLoader
+
+def stored(field):
+    if field.many_to_many:
+        return field.m2m_db_table(), field.related_model._meta.db_table
+    target = field.is_relation and (field.related_model._meta.db_table, field.target_field.column)
+    options = "column null unique primary_key db_index db_constraint db_default expression"
+    values = [getattr(field, name, None) for name in options.split()]
+    on_delete = getattr(getattr(field.remote_field, "on_delete", None), "operation", None)
+    return field.model._meta.db_table, field.db_parameters(connection), target, values, on_delete
+
+def fields(registry):
+    return {
+        repr(stored(field)): model._meta.model_name + "." + field.name
+        for model in registry.get_models() if model._meta.managed
+        for field in [*model._meta.local_concrete_fields, *model._meta.local_many_to_many]
+    }
+
+wanted, migrated = fields(apps), fields(MigrationLoader(None).project_state().apps)
+print("changed fields:", *(wanted.get(one) or migrated[one] for one in wanted.keys() ^ migrated))
+"""
 _SETS_UP_SHELL = re.compile(r"(cd|export|set|\.) .*|\w+=\S*")
 _HAS_COMPARED = re.compile(r"Migrations for '|' not migrated: |New upgrade operations detected")
 # Django also proposes migrations for installed packages, which the user cannot write.
@@ -86,6 +112,8 @@ class ForgottenMigrations:
         if self._usual is not None and (reported := await self._ask(NEW)) is not None:
             self.is_certain = True
             found = {one for one in reported - self._usual if _matters(one, tables)}
+            if found and _MAKEMIGRATIONS in self._command:
+                found = await self._reaching_database(found)
         else:
             found = set(self._search(NEW, tables)) - set(self._search(OLD, tables))
         return [
@@ -106,6 +134,22 @@ class ForgottenMigrations:
             return None
         matches = (one for pattern in _REPORTS for one in re.finditer(pattern, text))
         return {_Difference(**one.groupdict()) for one in matches}
+
+    async def _reaching_database(self, found: set[_Difference]) -> set[_Difference]:
+        """Return the differences that need SQL, or all of them if Django does not say which."""
+        shell = f"shell -c {shlex.quote(_PRINT_CHANGED_FIELDS)}"
+        command = self._command.replace(_MAKEMIGRATIONS, shell)
+        process = await self._site.run(COMPARISON, command, NEW)
+        if not (printed := re.search(r"(?m)^changed fields:(.*)", process.text(0))):
+            return found
+        changed = {tuple(one.split(".")) for one in printed[1].split()}
+        changed |= {(model, "") for model, _ in changed}
+        return {
+            one
+            for one in found
+            if (one.table.lower(), one.column) in changed
+            or one.verb.startswith(("Create constraint", "Alter unique_together"))
+        }
 
     def _search(self, release: str, tables: Mapping[str, Table]) -> Iterator[_Difference]:
         for name in filter(_CODE.fullmatch, self._changed):

@@ -154,6 +154,44 @@ def test_the_migration_tool_finds_what_was_forgotten(tmp_path, files, prepare, o
     assert "lacks a migration" not in str(result["not_tested"])
 
 
+MANY = "m.ManyToManyField('shop.item', related_name='+', {})"
+OWNER = "m.ForeignKey('shop.item', m.{}, related_name='{}')"
+# A field in the old release and in the new one, and whether the database has to change for it.
+FIELD_CHANGES = {
+    "help": ("m.TextField()", "m.TextField('Label', help_text='?', blank=True)", False),
+    "choice": ("m.IntegerField()", "m.IntegerField(choices=[(1, 'one')], default=1)", False),
+    "mail": ("m.CharField(max_length=254)", "m.EmailField()", False),
+    "upload": ("m.FileField()", "m.FileField(upload_to='new')", False),
+    "owner": (OWNER.format("CASCADE", "a"), OWNER.format("PROTECT", "b"), False),
+    "tags": (MANY.format(""), MANY.format("blank=True"), False),
+    "links": (MANY.format(""), MANY.format("db_table='links'"), True),
+    "longer": ("m.CharField(max_length=5)", "m.CharField(max_length=9)", True),
+    "optional": ("m.TextField()", "m.TextField(null=True)", True),
+    "single": ("m.TextField()", "m.TextField(unique=True)", True),
+    "moved": ("m.TextField()", "m.TextField(db_column='elsewhere')", True),
+    "signed": ("m.PositiveIntegerField()", "m.IntegerField()", True),
+    "filled": ("m.IntegerField()", "m.IntegerField(db_default=1)", True),
+}
+
+
+def test_a_forgotten_migration_counts_only_if_it_would_change_the_database(tmp_path):
+    def models(release):
+        fields = (f"\n    {name} = {one[release]}" for name, one in FIELD_CHANGES.items())
+        return DJANGO["shop/models.py"] + "".join(fields)
+
+    first = "shop/migrations/0001_initial.py"
+    fields = "".join(f"({name!r}, {one[0]}), " for name, one in FIELD_CHANGES.items())
+    migration = DJANGO[first].replace('("name"', fields + '("name"')
+    commit(tmp_path, DJANGO | {"shop/models.py": models(0), first: migration})
+    new = models(1).replace("fax = m.TextField(", "telefax = m.TextField(db_column='fax', ")
+    new += "\nclass Cart(m.Model): ...\nclass View(m.Model):\n    class Meta: managed = False"
+    write(tmp_path, {"shop/models.py": new})
+    prepare = "django-admin migrate --pythonpath . --settings settings"
+    _, result = result_of(tmp_path, "--from", "main", "--env", "DB={data}/db", "--prepare", prepare)
+    expected = {f"unmigrated item.{name}" for name, one in FIELD_CHANGES.items() if one[2]}
+    assert {one["name"] for one in result["findings"]} == {*expected, "unmigrated Cart"}, result
+
+
 @pytest.mark.trial
 def test_a_migration_that_an_installed_package_lacks_is_no_finding(tmp_path):
     packaged = {f"lib/site-packages/{name}": text for name, text in DJANGO.items()}
