@@ -95,10 +95,10 @@ async def test_the_next_master_continues(agents):
 
 
 async def test_a_migration_that_is_owed_runs_with_a_later_release(agents):
-    (agents.directory / "migration").write_text("echo not yet; exit 1")
+    (agents.directory / "migration").write_text("echo table is locked; exit 1")
     await agents.form("a", **settings(agents, "migration"))
     agents.install("a", "2.0")
-    await why_says(agents, "not yet")
+    await why_says(agents, "table is locked")
     agents.install("a", "3.0")
     (agents.directory / "migration").unlink()
     await until(lambda: runs(agents)[-1].endswith("3.0"))
