@@ -96,6 +96,13 @@ def test_a_master_contacts_unknown_members():
     assert introduced(gossip.introduce_members(200.0, members(""))) == []
 
 
+def test_a_master_soon_contacts_a_member_that_has_found_nobody():
+    """A restarted store has no addresses for the first node that reaches it."""
+    gossip = found(started())
+    assert introduced(gossip.introduce_members(2.0, members())) == []
+    assert introduced(gossip.introduce_members(7.0, members(FAR))) == [FAR]
+
+
 def test_a_master_contacts_a_node_that_has_left_only_if_it_has_joined_again():
     for incarnation, greeted in ((OTHER.incarnation, []), (OTHER.incarnation + 1, [THERE])):
         gossip = found(started())

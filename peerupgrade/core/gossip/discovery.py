@@ -20,7 +20,7 @@ from peerupgrade.core.model.member import Member, MembershipState
 
 _SEARCH_S = 2.0  # between two attempts to find a node
 _SEARCHES_MAX = 3  # answers of the store, after which the fault is probably a port or a key
-_INTRODUCTION_S = 60.0  # between two comparisons with the store's members
+_INTRODUCTION_S = 60.0  # between two introductions to members that do not answer
 _ANSWER_S = 5.0  # how long a member may take to answer an introduction
 
 
@@ -111,8 +111,8 @@ class Discovery:
             and member.gossips_in(self.network)
         }
         silent = [members[name] for name in unknown if name in self._introduced]
-        is_first = len(unknown) > len(silent)
-        self._introduce_not_before_s = now + (_ANSWER_S if is_first else _INTRODUCTION_S)
+        are_all_silent = 0 < len(silent) == len(unknown)
+        self._introduce_not_before_s = now + (_INTRODUCTION_S if are_all_silent else _ANSWER_S)
         self._introduced = frozenset(unknown)
         return unknown, [
             member for member in silent if member.membership is MembershipState.SERVING
