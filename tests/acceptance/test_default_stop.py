@@ -23,7 +23,8 @@ async def stop_beside_canary(agents, *arguments, **settings):
 async def operate_at(agents, **versions):
     async def reached():
         members = await agents.members("b")
-        return {name: one["operating"] for name, one in members.items()} == versions
+        present = [one for one in members.values() if one["gossip_state"] != "left"]
+        return {one["name"]: one["operating"] for one in present} == versions
 
     await eventually(reached)
 
