@@ -11,8 +11,8 @@ from tests.contract.stage import RedisSide
 from tests.support.shims import change_scripts
 
 # Set REPLAYED_SEEDS for a longer run, after a change of the scripts.
-LONG = range(2, int(os.environ.get("REPLAYED_SEEDS", "10")))
-SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.trial) for seed in LONG)]
+LONG = range(1, int(os.environ.get("REPLAYED_SEEDS", "10")))
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.trial) for seed in LONG)]
 
 
 async def replay(events, directory):

@@ -67,7 +67,11 @@ def reader(tmp_path, tmp_path_factory):
     server.wait()
 
 
-@pytest.mark.parametrize("options", ["", "--on-stop stay"], ids=["default", "stay"])
+@pytest.mark.parametrize(
+    "options",
+    ["", pytest.param("--on-stop stay", marks=pytest.mark.trial)],
+    ids=["default", "stay"],
+)
 def test_a_host_is_added_and_another_is_retired_without_a_failed_request(reader, options):
     reader.run(f"SERVER='{SERVER}' OPTIONS='{options}'\n{_HOSTS}")
     reader.run("host=n3\n" + recipe("slot return n3"))

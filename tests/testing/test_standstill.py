@@ -4,10 +4,16 @@ import asyncio
 
 import pytest
 
-from peerupgrade.testing import Cluster, VirtualTimeLoop
+from peerupgrade.testing import Cluster, VirtualTimeLoop, standstill
 from peerupgrade.testing.standstill import StandstillError
 
-LONG_S = 7 * 3600  # more than the virtual time after which a standstill is noticed
+LONG_S = 2 * 3600  # more than the virtual time after which a standstill is noticed
+
+
+@pytest.fixture(autouse=True)
+def noticed_sooner(monkeypatch):
+    """Each virtual hour takes up to a second of real time."""
+    monkeypatch.setattr(standstill, "_VIRTUAL_S", 3600.0)
 
 
 def run(test, patience_s=0.0, **settings):

@@ -203,14 +203,18 @@ def databases(server):
     return [server.removesuffix("postgres") + name for name in "abc"]
 
 
-@pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 @pytest.mark.parametrize(
-    "seeds",
+    ("dialect", "seeds"),
     [
-        range(20),
-        *(pytest.param(range(n, n + 250), marks=pytest.mark.trial) for n in range(25, 1025, 250)),
+        ("sqlite", range(20)),
+        ("postgresql", range(10)),
+        *(
+            pytest.param(dialect, range(n, n + 250), marks=pytest.mark.trial)
+            for n in range(10, 1010, 250)
+            for dialect in ("sqlite", "postgresql")
+        ),
     ],
-    ids=lambda seeds: f"from {seeds.start}",
+    ids=lambda value: f"from {value.start}" if isinstance(value, range) else value,
 )
 def test_a_change_ends_like_its_twin(dialect, seeds, request, tmp_path, monkeypatch):
     monkeypatch.setattr(batches, "ROWS", 3)
