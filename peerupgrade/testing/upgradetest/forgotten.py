@@ -39,7 +39,7 @@ def stored(field):
     if field.many_to_many:
         return field.m2m_db_table(), field.related_model._meta.db_table
     target = field.is_relation and (field.related_model._meta.db_table, field.target_field.column)
-    options = "column null unique primary_key db_index db_constraint db_default expression"
+    options = "column null unique primary_key db_constraint db_default expression"
     values = [getattr(field, name, None) for name in options.split()]
     on_delete = getattr(getattr(field.remote_field, "on_delete", None), "operation", None)
     return field.model._meta.db_table, field.db_parameters(connection), target, values, on_delete
@@ -136,7 +136,7 @@ class ForgottenMigrations:
         return {_Difference(**one.groupdict()) for one in matches}
 
     async def _reaching_database(self, found: set[_Difference]) -> set[_Difference]:
-        """Return the differences that need SQL, or all of them if Django does not say which."""
+        """Return the differences in columns and constraints, or all if Django does not answer."""
         shell = f"shell -c {shlex.quote(_PRINT_CHANGED_FIELDS)}"
         command = self._command.replace(_MAKEMIGRATIONS, shell)
         process = await self._site.run(COMPARISON, command, NEW)

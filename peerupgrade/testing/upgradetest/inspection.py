@@ -229,7 +229,8 @@ class Inspection:
         schemas = (await self._read()).values()
         tables = {name: table for schema in schemas for name, table in schema.tables.items()}
         if self._add(await self._forgotten.find(tables)):
-            raise NotTestedError("the new release lacks a migration", "Add it, and test again.")
+            remedy = "Write the migration, and test again."
+            raise NotTestedError("the new release lacks a migration", remedy)
         if not self._forgotten.is_certain and not self._plan.check:
             self._result.not_tested.append(
                 "Whether the new release lacks a migration. To find out, add `alembic check`,"

@@ -162,6 +162,7 @@ FIELD_CHANGES = {
     "choice": ("m.IntegerField()", "m.IntegerField(choices=[(1, 'one')], default=1)", False),
     "mail": ("m.CharField(max_length=254)", "m.EmailField()", False),
     "upload": ("m.FileField()", "m.FileField(upload_to='new')", False),
+    "indexed": ("m.IntegerField()", "m.IntegerField(db_index=True)", False),
     "owner": (OWNER.format("CASCADE", "a"), OWNER.format("PROTECT", "b"), False),
     "tags": (MANY.format(""), MANY.format("blank=True"), False),
     "links": (MANY.format(""), MANY.format("db_table='links'"), True),
