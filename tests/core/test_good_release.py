@@ -148,6 +148,17 @@ def test_a_rollout_stays_open_for_a_node_that_is_rebooting(how, has, stopped_wit
         assert rollout_decision(shown, note.expected_until_ms, ()).record.rollout is None
 
 
+@pytest.mark.parametrize("how", [{"rollback": True}, {"downgrade": True, "version": V("1.0")}])
+@pytest.mark.parametrize(("turn_id", "waits"), [("9.9", True), ("1.1", False)])
+def test_its_own_turns_show_a_rollout_that_nodes_are_changed_in_place(how, turn_id, waits):
+    work = at(TurnStep.UNDRAIN, TurnState.ENDED, turn=turn_id, **BACK)
+    note = StoppedNode("b", V("2.0"), NOW_MS)
+    shown = replace(view(member("a", turn_progress=work), rollout=rollout(**how)), stopped=(note,))
+    assert (rollout_decision(shown, NOW_MS, ()) is None) == waits
+    assert codes(shown).count(("expected_back", "b")) == waits
+    assert rollout_decision(shown, note.expected_until_ms, ()).record.rollout is None
+
+
 def test_a_rollback_that_a_restored_raise_has_overtaken_does_not_say_rolled_back():
     restored = member("b", membership=MembershipState.STANDBY)
     shown = view(brought("a"), restored, rollout=rollout(rollback=True), acting="2.0")

@@ -31,14 +31,19 @@ def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
     return tuple(node for node in expected if node.installed < lowest)[-STOPPED_MAX:]
 
 
-def expected_nodes(snapshot: Snapshot, now_ms: int) -> list[StoppedNode]:
-    """Return the stopped nodes that are expected back, and could still serve."""
+def expected_nodes(
+    snapshot: Snapshot, now_ms: int, *, is_in_place: bool = False
+) -> list[StoppedNode]:
+    """Return the stopped nodes that are expected back, and could still serve.
+
+    Pass `is_in_place` if there is other evidence that nodes are upgraded in place.
+    """
     if not snapshot.stopped or not snapshot.members or not is_formed(snapshot):
         return []
     record = snapshot.record
     # A node with an older peerupgrade joins without removing the note about its name.
     absent = [node for node in snapshot.stopped if node.id not in snapshot.members]
-    is_in_place = (
+    is_in_place = is_in_place or bool(
         record.awaited
         or groups.names_where(snapshot, _is_upgraded_in_place)
         or any(node.is_upgraded_in_place and node.installed > record.acting for node in absent)

@@ -28,6 +28,7 @@ from peerupgrade.core.raising.expected_back import expected_nodes
 from peerupgrade.core.rollout.decisions import changed, for_history
 from peerupgrade.core.rollout.members import (
     changed_members,
+    changed_names,
     failed_after_upgrade,
     is_work_of,
     members_not_back,
@@ -71,8 +72,11 @@ def nodes_to_return(snapshot: RolloutSnapshot, now_ms: int) -> list[StoppedNode]
     """Return the stopped nodes that are expected back, and that will need a turn then (R70).
 
     The rollout stays open for them, or a reboot at the wrong moment would leave a machine with the
-    release that all others have got rid of.
+    release that all others have got rid of. Its own turns show that nodes are changed in place,
+    even if none has ever returned with a newer release, as after a failed first upgrade.
     """
+    if not snapshot.stopped:
+        return []
     record = snapshot.record
     rollout = record.rollout
 
@@ -85,7 +89,7 @@ def nodes_to_return(snapshot: RolloutSnapshot, now_ms: int) -> list[StoppedNode]
             return installed > rollout.version
         return rollout.kind is RolloutKind.UPGRADE and not installed.satisfies(rollout.version)
 
-    expected = expected_nodes(snapshot, now_ms)
+    expected = expected_nodes(snapshot, now_ms, is_in_place=bool(changed_names(snapshot)))
     return [n for n in expected if n.id not in rollout.skipped_set and needs_turn(n.installed)]
 
 

@@ -345,7 +345,7 @@ def broken_by_rollout(snapshot: Snapshot) -> frozenset[str]:
 
 
 def _is_changed_and_broken(record: RolloutRecord, member: Member) -> bool:
-    return is_broken(member) and is_work_of(record.rollout, member.turn_progress)
+    return is_broken(member) and _is_changed(record, member)
 
 
 def _skipped_by_operator(snapshot: Snapshot) -> frozenset[str]:
@@ -419,6 +419,15 @@ def changed_members(snapshot: Snapshot, rollout: Rollout) -> list[Member]:
     return [
         member for member in snapshot.members.values() if is_work_of(rollout, member.turn_progress)
     ]
+
+
+def changed_names(snapshot: Snapshot) -> frozenset[str]:
+    """Return the names of the members that the rollout in progress has worked on."""
+    return _names_where(snapshot, _is_changed)
+
+
+def _is_changed(record: RolloutRecord, member: Member) -> bool:
+    return is_work_of(record.rollout, member.turn_progress)
 
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:

@@ -45,6 +45,7 @@ def check(seed):
         (3, "a rollback installed a release that was aborted before"),
         (299, "a rollback installed a release that had not reached every node"),
         (0, "a rollback left a node with another release"),
+        (94000913, "the same, because a new host rebooted, and no old one had got the release"),
         (8, "a rollback stalled on a broken resource that all nodes share"),
         (717, "the same, after the rollback of a single node"),
         (880848, "the same, because a new host had the release that breaks the old one"),
