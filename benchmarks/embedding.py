@@ -33,8 +33,8 @@ from benchmarks import embedded_apps
 from benchmarks.agents import memory_mib
 from benchmarks.embedded_apps import VERSION, make_node
 from benchmarks.frame import Figures, Goal, Run, percentile
-from benchmarks.peers import free_port
 from peerupgrade import Node
+from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.lab.loadtest.store import StorePlace, store_place
 
 ABOUT = "an application with a node and without: a request, a gate, the start, and memory"

@@ -3,16 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 
 _LINE_TIMEOUT_S = 30.0
-
-
-def free_port() -> int:
-    """Find a free port on loopback."""
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        return int(found.getsockname()[1])
 
 
 async def end(process: asyncio.subprocess.Process) -> None:

@@ -15,7 +15,8 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
-from benchmarks.peers import end, free_port, next_line
+from benchmarks.peers import end, next_line
+from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.lab.loadtest.store import parent_directory
 from tests.support import programs
 

@@ -12,7 +12,8 @@ from typing import Any
 
 import msgpack
 
-from benchmarks.peers import end, free_port
+from benchmarks.peers import end
+from peerupgrade.adapters.embedded.address import free_port
 
 HOW_TO_GET = "apt install serf"
 _JOIN_TIMEOUT_S = 60.0
