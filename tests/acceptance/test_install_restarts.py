@@ -4,7 +4,6 @@ import asyncio
 import os
 import signal
 import socket
-import subprocess
 import sys
 from contextlib import suppress
 
@@ -12,6 +11,7 @@ import psutil
 import pytest
 
 from peerupgrade.errors import ExitCode
+from tests.support.process import popen
 from tests.support.waiting import eventually, until
 
 pytestmark = pytest.mark.asyncio
@@ -76,7 +76,7 @@ class Host:
         words = [sys.executable, "node.py", self.agents.settings["STORE"]]
 
         def start():
-            self.agents.running["a"] = subprocess.Popen(words, cwd=self.home)
+            self.agents.running["a"] = popen(words, cwd=self.home)
 
         await self._start(start)
 
