@@ -88,6 +88,14 @@ async def live(app, conduct, is_decided):
         with suppress(TimeoutError):  # some servers would replace their workers for ever
             await asyncio.wait_for(app.process.wait(), 2)
     send_signal(app.process, signal.SIGTERM)
+    if conduct in BAD and app.server.name == "gunicorn":
+        # A worker that was just forked can miss that signal. It would then run for 30 seconds
+        # without a crash, and the bake time would rightly end.
+        try:
+            await asyncio.wait_for(app.process.wait(), 5)
+        except TimeoutError:
+            with suppress(ProcessLookupError):
+                os.killpg(app.process.pid, signal.SIGTERM)
     await until(lambda: app.process.returncode is not None)
 
 
