@@ -14,6 +14,7 @@ from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout, apply_command
 from peerupgrade.core.rollout.members import pending_members, target_version
 from peerupgrade.core.rollout.transitions import rollout_decision
+from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member, next_member
 from tests.core.rollouts import (
     NOW_MS,
@@ -159,6 +160,15 @@ def test_its_own_turns_show_a_rollout_that_nodes_are_changed_in_place(how, turn_
     assert rollout_decision(shown, note.expected_until_ms, ()).record.rollout is None
 
 
+@pytest.mark.parametrize("command", [AbortRollout("ann"), StartRollout(V("2.1"), "ann")])
+def test_a_refusal_says_where_to_see_what_a_rollback_waits_for(command):
+    back = view(member("a", is_upgraded_in_place=True), rollout=rollout(rollback=True))
+    with pytest.raises(RefusedError) as refusal:
+        apply_command(replace(back, stopped=(StoppedNode("b", V("2.0"), NOW_MS),)), command)
+    assert "peerupgrade why" in refusal.value.hint
+    assert "skip" not in refusal.value.hint
+
+
 def test_a_rollback_that_a_restored_raise_has_overtaken_does_not_say_rolled_back():
     restored = member("b", membership=MembershipState.STANDBY)
     shown = view(brought("a"), restored, rollout=rollout(rollback=True), acting="2.0")
@@ -211,6 +221,18 @@ def test_the_version_does_not_rise_to_an_aborted_release_when_the_last_old_node_
     assert masters_step(brought("a"), last=held.record.rollout_end, hold=held.record.hold) is None
     released = masters_step(brought("a"), last=held.record.rollout_end)
     assert released.kind is DecisionKind.FLOOR
+
+
+@pytest.mark.parametrize(
+    "last",
+    [ABORTED, ended(rollback=True), ended("1.0", downgrade=True, given_up=(V("2.0"),))],
+)
+@pytest.mark.parametrize(("joined_with", "waits"), [("2.0", True), ("2.1", False)])
+def test_a_new_host_with_a_release_that_was_given_up_replaces_nobody(last, joined_with, waits):
+    upgrade, note = UpgradeInProgress("1.0", 1), StoppedNode("a", V("1.0"), NOW_MS)
+    alone = view(member("b", joined_with), rollout=None, rollout_end=last, upgrade=upgrade)
+    step = next_decision(replace(alone, stopped=(note,)), NOW_MS, MasterKnowledge())
+    assert step.kind is (DecisionKind.AWAITING if waits else DecisionKind.FLOOR)
 
 
 def test_installing_an_aborted_release_by_hand_asks_for_it():

@@ -79,6 +79,7 @@ from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
 from peerupgrade.errors import RefusedError
 
+_ASK_WHY = "peerupgrade why says what the rollback waits for"
 _IN_ROLLBACK = {"budget", "budget_percent", "one_zone"}
 
 
@@ -304,11 +305,13 @@ def _check_no_downgrade(record: ClusterRecord) -> None:
 
 def _check_idle(record: ClusterRecord) -> None:
     _check_no_downgrade(record)
-    if record.rollout is not None:
+    if (rollout := record.rollout) is not None:
+        is_rollback = rollout.phase is RolloutPhase.ROLLING_BACK
+        is_waiting = is_rollback and not rollout.turns and rollout.pause is None
         raise RefusedError(
-            in_progress(record.rollout),
+            in_progress(rollout),
             rule=Rule.ROLLOUT_UNDER_WAY,
-            hint=how_to_end(record.rollout),
+            hint=how_to_end(rollout) + (f"; {_ASK_WHY}" if is_waiting else ""),
         )
 
 
@@ -551,12 +554,13 @@ def _abort(
 
 
 def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
+    left = nodes_left(snapshot)
+    sooner = "to stop it: upgrade pause; to leave a node at its version: upgrade skip NODE"
     return RefusedError(
         f"the rollout to {rollout.version} is being rolled back already; nodes left:"
-        f" {nodes_left(snapshot) or 'none'}",
+        f" {left or 'none'}",
         rule=Rule.ROLLING_BACK,
-        hint="wait until every node has the last good release; to stop it: upgrade pause; to leave"
-        " a node at its version: upgrade skip NODE",
+        hint=f"wait until every node has the last good release; {sooner if left else _ASK_WHY}",
     )
 
 
