@@ -14,7 +14,7 @@ from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
-from peerupgrade.core.reasons import rollout_reasons
+from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
 
 _LASTING_REPORTS = 2
 _REPEATED_CHARS_MAX = 30  # a longer error is told only once on a screen
@@ -94,11 +94,19 @@ def finished_text(upgrade: Upgrade, rollout_id: str) -> str:
 
 def rollout_text(upgrade: Upgrade, rollout: Rollout) -> str:
     """Describe a rollout's progress, with the remaining time unless it is blocked."""
-    waits = not all(blocker.in_progress for blocker in upgrade.blockers)
+    waits = any(_is_delay(blocker, rollout) for blocker in upgrade.blockers)
     left = f", about {span(rollout.remaining_s)} left" if rollout.remaining_s else ""
     verb = "rolled back" if rollout.rollback else "done"
     count = f"{plain(rollout.done)} of {plain(rollout.total)} nodes {verb}"
     return f"{_bar(rollout)}, {count}{', waiting' if waits else left}"
+
+
+def _is_delay(blocker: Blocker, rollout: Rollout | None) -> bool:
+    """True if a blocker keeps the rollout waiting, rather than being a part of its work."""
+    if blocker.code == cluster_reasons.hold.code and rollout is not None:
+        # Of all phases of a rollout, only a probation needs the acting version to rise.
+        return bool(rollout.strategy and rollout.strategy.probation_s) and not rollout.rollback
+    return not blocker.in_progress or blocker.code == member_reasons.expected_back.code
 
 
 class Delays:
@@ -120,11 +128,8 @@ class Delays:
         """
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
-        concerns = {
-            (concern.code, concern.subjects): concern
-            for concern in find_concerns(upgrade.blockers)
-            if not concern.in_progress
-        }
+        delays = (blocker for blocker in upgrade.blockers if _is_delay(blocker, rollout))
+        concerns = {(concern.code, concern.subjects): concern for concern in find_concerns(delays)}
         self._reports = {
             key: self._reports.get(key, 0) + 1
             for key in concerns

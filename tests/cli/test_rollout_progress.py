@@ -1,0 +1,40 @@
+"""What `--wait` says while a rollout takes no node down."""
+
+import pytest
+
+from peerupgrade.api.structs.status import Blocker
+from peerupgrade.api.structs.strategy import StrategyOptions
+from peerupgrade.api.structs.upgrade import Rollout, Upgrade
+from peerupgrade.cli.terminal.rollout_progress import Delays, rollout_text
+
+HOLD = Blocker(code="hold", evidence="ann holds it", remedy="release it", urgent=False)
+
+
+def stopped(left_s):
+    evidence = f"c is expected for {left_s} s"
+    return Blocker(
+        code="expected_back", subject="c", evidence=evidence, remedy="exclude c", in_progress=True
+    )
+
+
+def said(rollout, *polls):
+    delays = Delays()
+    upgrades = [Upgrade(rollout=rollout, blockers=(blocker,)) for blocker in polls]
+    return [line for upgrade in upgrades for line in delays.lasting(upgrade)]
+
+
+def test_a_stopped_node_is_named_once_with_its_remedy():
+    (line,) = said(Rollout(), *map(stopped, (300, 299, 298, 297)))
+    assert line == "waits: c is expected for 299 s -> exclude c"
+
+
+def test_no_end_is_estimated_while_a_node_is_expected_back():
+    rollout = Rollout(done=2, total=2, remaining_s=1.0)
+    assert rollout_text(Upgrade(blockers=(stopped(300),)), rollout).endswith("done, waiting")
+
+
+@pytest.mark.parametrize("rollback", [False, True])
+@pytest.mark.parametrize("probation_s", [0, 60])
+def test_a_hold_delays_only_a_rollout_with_a_probation(probation_s, rollback):
+    rollout = Rollout(strategy=StrategyOptions(probation_s=probation_s), rollback=rollback)
+    assert bool(said(rollout, HOLD, HOLD)) == (probation_s > 0 and not rollback)
