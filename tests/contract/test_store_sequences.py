@@ -346,7 +346,7 @@ def test_a_raise_from_any_record(place, records):
 
 
 def test_a_raise_during_every_kind_and_phase_of_rollout(place):
-    """Each flag and option alone, and in pairs, because random records mostly have several."""
+    """Up to three flags and options at a time, because random records mostly have more."""
     flags = [name for name, kind in get_type_hints(Rollout).items() if kind is bool]
     changes = [
         *({flag: True} for flag in flags),
@@ -355,6 +355,6 @@ def test_a_raise_during_every_kind_and_phase_of_rollout(place):
         {"rolling_back": ("a",)},
         *({"strategy": Strategy(**{name: 1})} for name in ("canary", "bake_ms", "probation_ms")),
     ]
-    pairs = itertools.combinations_with_replacement(changes, 2)
-    records = [{"rollout": replace(ROLLOUT, **first | second)} for first, second in pairs]
+    triples = itertools.combinations_with_replacement(changes, 3)
+    records = [{"rollout": replace(ROLLOUT, **one | two | three)} for one, two, three in triples]
     asyncio.run(_raise_from(place, f"any-{next(numbers)}", records))

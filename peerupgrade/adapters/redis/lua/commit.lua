@@ -94,9 +94,10 @@ local function is_held_by_rollout()
   if (rollout.task or '') ~= '' then
     return false -- every node keeps its version
   end
+  local is_on_probation = rollout.on_probation and not rollout.lowers_later -- as in `derive_phase`
   return rollout.rollback or rollout.aborted or rollout.downgrade or #rollout.rolling_back > 0
     or rollout.strategy.canary > 0 or (rollout.pause or cjson.null) ~= cjson.null
-    or ((rollout.strategy.bake_ms > 0 or has_probation) and not rollout.on_probation)
+    or ((rollout.strategy.bake_ms > 0 or has_probation) and not is_on_probation)
 end
 if moves and not is_downgrade and is_held_by_rollout() then
   return forbidden('held_by_rollout')
