@@ -130,5 +130,6 @@ def test_a_process_that_is_too_busy_for_a_master_says_so(tmp_path, caplog):
         assert "distance" not in {finding.subject for finding in findings}
 
     run(asyncio.new_event_loop, tmp_path, scenario)
-    (text,) = complaints(caplog)
-    assert text.startswith("This node cannot be master, because the event loop of this process")
+    # After one timely answer, further late ones are reported again.
+    (text,) = {text.partition(" is so busy")[0] for text in complaints(caplog)}
+    assert text == "This node cannot be master, because the event loop of this process"
