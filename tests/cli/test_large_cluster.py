@@ -62,6 +62,13 @@ def test_exclusions_end_at_an_unknown_name_and_say_what_was_done(run, resting):
     assert "typo" in err
 
 
+def test_what_an_exclusion_means_is_said_once_for_all_nodes(run, resting):
+    code, _, err = run("exclude", "n1", "n2", "--reason", "rack", "--confirm-stopped")
+    assert code == ExitCode.OK
+    assert err.splitlines()[:2] == [f"peerupgrade: {name} is excluded" for name in NAMES[:2]]
+    assert err.count("joins as a new member") == 1
+
+
 def test_the_status_of_a_rollout_shows_the_nodes_that_are_down(run, failing):
     out = run("upgrade", "status")[1]
     assert [line.split()[0] for line in out.splitlines() if "install failed" in line] == FAILED

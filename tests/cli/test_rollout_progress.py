@@ -1,11 +1,11 @@
-"""What `--wait` says while a rollout takes no node down."""
+"""What `--wait` says about the nodes of a rollout, and why it takes none down."""
 
 import pytest
 
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.strategy import StrategyOptions
-from peerupgrade.api.structs.upgrade import Rollout, Upgrade
-from peerupgrade.cli.terminal.rollout_progress import Delays, rollout_text
+from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
+from peerupgrade.cli.terminal.rollout_progress import Delays, rollout_text, short_progress
 
 HOLD = Blocker(code="hold", evidence="ann holds it", remedy="release it", urgent=False)
 
@@ -38,3 +38,24 @@ def test_no_end_is_estimated_while_a_node_is_expected_back():
 def test_a_hold_delays_only_a_rollout_with_a_probation(probation_s, rollback):
     rollout = Rollout(strategy=StrategyOptions(probation_s=probation_s), rollback=rollback)
     assert bool(said(rollout, HOLD, HOLD)) == (probation_s > 0 and not rollback)
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        (["install"], "n1 install"),
+        (["install", "drain"], "n1 install, n2 drain"),
+        (["install", "drain", "install"], "n1 and n3 install, n2 drain"),
+        ([None], "n1 is next"),
+        ([None] * 3, "n1, n2 and n3 are next"),
+        (["drain"] * 10, "n1, n2, n3, n4, n5, n6, n7, n8, n9 and n10 drain"),
+        (["drain"] * 10 + [None], "10 nodes drain, 1 node is next"),
+        ([None] * 11, "11 nodes are next"),
+    ],
+)
+def test_nodes_in_the_same_step_are_named_together(steps, expected):
+    members = tuple(
+        RolloutMember(name=f"n{number}", state="in_progress", step=step)
+        for number, step in enumerate(steps, 1)
+    )
+    assert short_progress(Rollout(members=members)).partition(", ")[2] == expected

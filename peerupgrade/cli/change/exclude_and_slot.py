@@ -49,11 +49,12 @@ async def exclude(
             name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped
         )
         if not target.as_json:
-            print_message(f"{name} is excluded; if it is started again, it joins as a new member")
+            print_message(f"{name} is excluded")
     if not target.as_json:
         print_message(
-            "An exclusion neither stops nor drains a program. One that its agent did not run may"
-            " still be serving, so stop it and take it out of the load balancer."
+            "If an excluded node is started again, it joins as a new member. An exclusion neither"
+            " stops nor drains a program. One that its agent did not run may still be serving, so"
+            " stop it and take it out of the load balancer."
         )
     target.printed_json(client)
 

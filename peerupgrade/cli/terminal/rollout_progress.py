@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Sequence
 
 from peerupgrade.api.client import Client
@@ -12,6 +12,7 @@ from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
@@ -21,6 +22,7 @@ _REPEATED_CHARS_MAX = 30  # a longer error is told only once on a screen
 # These explain why a rollout takes no node down for a while.
 _TIMED = (rollout_reasons.soaking.code, rollout_reasons.baking.code)
 _NAMED_MAX = 10  # more nodes that are down are counted by their step
+_IS_NEXT = "is next"
 
 
 async def headline_text(
@@ -55,14 +57,16 @@ def goal_text(rollout: Rollout) -> str:
 
 
 def short_progress(rollout: Rollout) -> str:
-    """Return a rollout's progress bar, followed by the current step of each busy node."""
-    busy = [member for member in rollout.members if is_busy(member)]
-    if len(busy) <= _NAMED_MAX:
-        steps = [f"{plain(member.name)} {step_text(member)}" for member in busy]
-    else:
-        counts = Counter(map(step_text, busy))
-        steps = [f"{counted(count, 'node')} {step}" for step, count in counts.items()]
-    return ", ".join([_bar(rollout), *steps])
+    """Return a rollout's progress bar, followed by the busy nodes, grouped by their step."""
+    names_by_step: defaultdict[str, list[str]] = defaultdict(list)
+    for member in filter(is_busy, rollout.members):
+        names_by_step[step_text(member)].append(plain(member.name))
+    are_named = sum(map(len, names_by_step.values())) <= _NAMED_MAX
+    parts = [_bar(rollout)]
+    for step, names in names_by_step.items():
+        nodes = names_in_prose(names, _NAMED_MAX) if are_named else counted(len(names), "node")
+        parts.append(f"{nodes} {'are next' if step == _IS_NEXT and len(names) > 1 else step}")
+    return ", ".join(parts)
 
 
 def waiting_text(upgrade: Upgrade) -> str:
@@ -158,7 +162,7 @@ def is_busy(member: RolloutMember) -> bool:
 def step_text(member: RolloutMember) -> str:
     """Describe a node's current upgrade step, adding the step's state unless that is "running"."""
     if member.step is None:
-        return "is next"
+        return _IS_NEXT
     if (member.step, member.step_state) == ("prepare", "ended"):
         return "prepared"
     state = "" if member.step_state in ("running", None) else f" {plain(member.step_state)}"
