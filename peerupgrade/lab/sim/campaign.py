@@ -94,6 +94,7 @@ def run_seeds(
             while pending:
                 while not wait([pending[0]], _POLL_S).done:
                     check()
+                check()  # a signal to the process group also kills the workers, which is no error
                 yield pending.popleft().result()
                 pending.extend(pool.submit(run_seed, seed, nodes) for seed in islice(left, 1))
         finally:

@@ -199,16 +199,23 @@ def test_a_machine_saves_states_in_order(seed):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="children are found in /proc")
 @pytest.mark.parametrize(
-    "number", [pytest.param(signal.SIGTERM, marks=pytest.mark.trial), signal.SIGINT]
+    ("send", "number"),
+    [
+        (os.kill, signal.SIGINT),
+        pytest.param(os.kill, signal.SIGTERM, marks=pytest.mark.trial),
+        (os.killpg, signal.SIGTERM),  # as from timeout(1), so the workers die at once
+    ],
 )
-def test_an_interrupted_campaign_leaves_no_process(number):
+def test_an_interrupted_campaign_leaves_no_process(send, number):
     command = [sys.executable, "-m", "peerupgrade", "sim", "--seeds", "100000", "--processes", "2"]
-    campaign = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    campaign = subprocess.Popen(
+        command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0
+    )
     try:
         listed = Path(f"/proc/{campaign.pid}/task/{campaign.pid}/children")
         wait_until(lambda: len(listed.read_text().split()) >= 2)
         workers = [int(pid) for pid in listed.read_text().split()]
-        campaign.send_signal(number)
+        send(campaign.pid, number)
         assert campaign.wait(300) == ExitCode.INTERRUPTED
         wait_until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in workers))
     finally:
