@@ -7,7 +7,9 @@ the name returns, is excluded, or five minutes have passed.
 
 No setting says which kind of cluster this is. It shows in the upgrade itself: some node has come
 back with the newer release under the name that it had before. The store sees that from the previous
-registration or the `StoppedNode`, and the node from its own disk. Either may be lost.
+registration or the `StoppedNode`, and the node from its own disk. Either may be lost. A rollout
+installs in place, too, so it also counts if the current one has changed a member, or if an earlier
+one has given up the release that the cluster would rise to.
 
 The notes are kept beside the cluster record, so that a stop makes no member write to its disk. Only
 while a raise waits does the master copy them into the record, from which members can restore them.
