@@ -50,10 +50,7 @@ class OperatingNode(Struct, frozen=True):
 def acting_not_above_installed(
     record: ClusterRecord | None, operating: Sequence[OperatingNode]
 ) -> str | None:
-    """Check that every serving member has the acting version or a newer one installed (S1).
-
-    Return the violation as text, or None.
-    """
+    """Check that every serving member has the acting version or a newer one installed (S1)."""
     if record is None or record.acting is None:
         return None
     for node in operating:
@@ -65,8 +62,7 @@ def acting_not_above_installed(
 def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node behaves as a version that its release supports (S3).
 
-    That is a version between its lowest supported and its installed one. Return the violation as
-    text, or None.
+    That is a version between its lowest supported and its installed one.
     """
     for node in operating:
         if not node.lowest <= node.version <= node.installed:
@@ -78,10 +74,7 @@ def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def mutually_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """Check that every serving node supports the versions that all others behave as (S7).
-
-    Return the violation as text, or None.
-    """
+    """Check that every serving node supports the versions that all others behave as (S7)."""
     if len(operating) < 2:
         return None
     newest = max(operating, key=lambda node: node.version)
@@ -100,7 +93,7 @@ def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node understands the protocol that the others use (S24).
 
     A protocol level numbers the features of peerupgrade's own protocol, which grow with its
-    releases. Return the violation as text, or None.
+    releases.
     """
     used = {node.level: node.id for node in operating}
     for node in operating:
@@ -115,7 +108,7 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
     """Check that a release is tried out only if every serving node has it installed (S27).
 
     A node tries out a release by turning its behaviour on provisionally, before the acting version
-    rises. Return the violation as text, or None.
+    rises.
     """
     trying = [node for node in operating if node.provisional is not None]
     for node in operating if trying else ():
@@ -134,8 +127,7 @@ def runs_as_member(
     """Check that it is safe for a program to run before the store has readmitted its node (S31).
 
     After a restart, a program may run at once, without waiting for the store. Its node must then
-    still be a member, and the program must support the acting version. Return the violation as
-    text, or None.
+    still be a member, and the program must support the acting version.
 
     Args:
         node_id: The node, which has restarted and has not been admitted again yet.
@@ -158,8 +150,7 @@ def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> s
     """Check that a program left running during its node's upgrade uses the acting version (S34).
 
     `told` identifies the version that the program was last told to behave as, and must equal
-    `acting`. Both are pairs of the number of downgrades so far and the version. Return the
-    violation as text, or None.
+    `acting`. Both are pairs of the number of downgrades so far and the version.
     """
     if told == acting:
         return None
@@ -169,8 +160,7 @@ def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> s
 def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> str | None:
     """Check that every serving node can read the oldest format that shared data may have (S6).
 
-    `data` is the version that introduced that format; with None, nothing is checked. Return the
-    violation as text, or None.
+    `data` is the version that introduced that format; with None, nothing is checked.
     """
     if data is None:
         return None
@@ -183,10 +173,7 @@ def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> s
 def documents_readable(
     formats: Collection[Version], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """Check that every serving node can read the formats of all stored documents (S6).
-
-    Return the violation as text, or None.
-    """
+    """Check that every serving node can read the formats of all stored documents (S6)."""
     for node in operating:
         for format_ in formats:
             if not node.lowest <= format_ <= node.installed:
@@ -201,7 +188,6 @@ def no_older_document(data: Version | None, formats: Collection[Version]) -> str
     """Check that no stored document has a format older than the data version (S9).
 
     The data version, `data`, is the cluster's promise that no data in an older format is left.
-    Return the violation as text, or None.
     """
     oldest = min(formats, default=None)
     if data is not None and oldest is not None and oldest < data:
@@ -213,7 +199,7 @@ def converted_once(key: str, brought_through: Sequence[Version], format_: Versio
     """Check that a document was converted to each format only once, in ascending order (S11).
 
     `brought_through` lists the formats that the document has had. The last of them must be
-    `format_`, the one that the document is marked with. Return the violation as text, or None.
+    `format_`, the one that the document is marked with.
     """
     for before, after in pairwise(brought_through):
         if after <= before:
@@ -229,8 +215,7 @@ def no_write_lost(key: str, found: int | None, written: int | None) -> str | Non
     """Check that a stored document has the value that was last written to it (S11).
 
     `found` is the number of the write whose value it has, and `written` that of the newest write.
-    None in either place stands for a missing or deleted document. Return the violation as text, or
-    None.
+    None in either place stands for a missing or deleted document.
     """
     if found != written:
         return f"S11: record {key} holds write {found}, the newest is {written}"
@@ -241,7 +226,7 @@ def newest_is_read(key: str, found: int | None, possible: Collection[int | None]
     """Check that a read returned a document's newest write, or one made during the read (S28).
 
     Writes are identified by numbers. `found` is the write that was read, and `possible` has the
-    acceptable ones. Return the violation as text, or None.
+    acceptable ones.
     """
     if found not in possible:
         return f"S28: record {key} was read with write {found}, the newest are {possible}"
@@ -253,8 +238,7 @@ def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> st
 
     The cluster's state has a counter, `layout`, which grows whenever the data is split differently
     across servers. The counter in the store's state, `record`, must not be lower than in
-    `persisted`, the state that a member has saved on its disk. Return the violation as text, or
-    None.
+    `persisted`, the state that a member has saved on its disk.
     """
     if persisted is None or persisted.generation != record.generation:
         return None
@@ -269,7 +253,7 @@ def excluded_never_operates(
     """Check that a node process that was removed from the cluster never serves again (S8).
 
     `excluded` has the identifying token of each such process, and the number that it got when it
-    joined. Return the violation as text, or None.
+    joined.
     """
     for node in operating:
         if node.start in excluded:
@@ -281,10 +265,7 @@ def excluded_never_operates(
 
 
 def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> str | None:
-    """Check that the acting version falls only by a requested downgrade (S2).
-
-    Return the violation as text, or None.
-    """
+    """Check that the acting version falls only by a requested downgrade (S2)."""
     if before is None:
         return None
     if after.acting_order < before.acting_order:
@@ -298,7 +279,7 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
 def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
     """Check that no document has a newer format once all members have confirmed a downgrade (S6).
 
-    `formats` are those of the stored documents. Return the violation as text, or None.
+    `formats` are those of the stored documents.
     """
     newest = max(formats, default=None)
     if not record.downgrades or not record.is_settled or record.acting is None or newest is None:
@@ -314,8 +295,7 @@ def epoch_given_once(
     """Check that no two masters get the same epoch, the number that orders the masters (S4).
 
     `given` maps each earlier pair of cluster id (`generation`) and epoch to the random token that
-    identifies the master that got it. `token` identifies the master that gets `epoch` now. Return
-    the violation as text, or None.
+    identifies the master that got it. `token` identifies the master that gets `epoch` now.
     """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
@@ -328,7 +308,7 @@ def revision_written_once(
 
     The epoch is a number that grows with each new master, and the revision grows with each change
     of the state. `written` has the cluster's id (`generation`) and both numbers of each earlier
-    write. Return the violation as text, or None.
+    write.
     """
     if (generation, epoch, revision) in written:
         return f"S4: epoch {epoch} and revision {revision} were written twice"
@@ -339,8 +319,7 @@ def commits_ascend(latest: tuple[int, int], epoch: int, revision: int) -> str | 
     """Check that each write of the cluster's state is ordered after the previous one (S4).
 
     It must have a higher epoch (the master's number), or the same epoch and a higher revision (the
-    number of the change). `latest` has both numbers of the previous write. Return the violation as
-    text, or None.
+    number of the change). `latest` has both numbers of the previous write.
     """
     if (epoch, revision) <= latest:
         return f"S4: epoch {epoch} and revision {revision} come after {latest[0]} and {latest[1]}"
@@ -355,7 +334,7 @@ def node_never_falls_back(
     That must hold even if the store has lost writes (S10). `highest` is the latest acting version
     that the node has used, and `reached` is the one that it uses now. Both are pairs of the number
     of downgrades so far and the version, so a downgrade that an operator has requested does not
-    count as falling back. Return the violation as text, or None.
+    count as falling back.
     """
     if highest is None or reached >= highest:
         return None
@@ -368,8 +347,7 @@ def persisted_before_operating(
 ) -> str | None:
     """Check that a node behaves only as a version that it has saved on its disk (S5, by R11).
 
-    `remembered` is the cluster's state on that disk, or None if it has none. Return the violation
-    as text, or None.
+    `remembered` is the cluster's state on that disk, or None if it has none.
     """
     if remembered is None or remembered.acting is None:
         return f"S5: {node_id} operates at {version}, but its disk has no record"
@@ -382,8 +360,7 @@ def no_raise_while_held(held: bool, before: Version | None, after: Version | Non
     """Check that the acting version does not rise while an operator has forbidden that (S12).
 
     `held` says whether the store has acknowledged such an order, which is called a hold. `before`
-    and `after` are the acting version before and after a change. Return the violation as text, or
-    None.
+    and `after` are the acting version before and after a change.
     """
     if held and before is not None and after is not None and after > before:
         return f"S12: raised to {after} although a hold was acknowledged"
@@ -394,7 +371,6 @@ def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str 
     """Check that the acting version never rises above a member's installed version (S13).
 
     `registered` has the versions installed on the running members, whether they serve or not.
-    Return the violation as text, or None.
     """
     for node_id, installed in registered.items():
         if installed < acting:
@@ -405,8 +381,7 @@ def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str 
 def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -> str | None:
     """Check that the store knows which version is installed on a member (S22).
 
-    This must hold once the member and the store have communicated (R31, R32). Return the violation
-    as text, or None.
+    This must hold once the member and the store have communicated (R31, R32).
     """
     if recorded != installed:
         return f"S22: {node_id} has {installed} installed, the store says {recorded}"
@@ -416,8 +391,7 @@ def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -
 def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str | None:
     """Check that the acting version has not risen above the release of a stopped member (S14).
 
-    `stopped` has the versions with which these members will start again. Return the violation as
-    text, or None.
+    `stopped` has the versions with which these members will start again.
     """
     for node_id, installed in stopped.items():
         if installed < acting:
@@ -428,8 +402,7 @@ def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str
 def no_raise_while_away(members: Iterable[Member]) -> str | None:
     """Check that no member is away (stopped or being upgraded) when the acting version rises.
 
-    Such a member may return with an older version (S14, R26). Return the violation as text, or
-    None.
+    Such a member may return with an older version (S14, R26).
     """
     for member in members:
         if member.membership is MembershipState.AWAY:
@@ -438,10 +411,7 @@ def no_raise_while_away(members: Iterable[Member]) -> str | None:
 
 
 def within_budget(down: Collection[str], budget: int) -> str | None:
-    """Check that no more nodes are taken down for upgrades at once than `budget` allows (S15).
-
-    Return the violation as text, or None.
-    """
+    """Check that no more nodes are taken down for upgrades at once than `budget` allows (S15)."""
     if len(down) > budget:
         return f"S15: {', '.join(sorted(down))} are down together, the budget is {budget}"
     return None
@@ -451,7 +421,7 @@ def completion_is_true(record: ClusterRecord, members: Iterable[Member]) -> str 
     """Check that an upgrade that is reported as complete really is complete (S16).
 
     Every member must have the acting version installed, every serving member must have confirmed
-    it, and no data in an older format may be left. Return the violation as text, or None.
+    it, and no data in an older format may be left.
     """
     for member in members:
         if member.installed != record.acting:
@@ -468,7 +438,6 @@ def completed_once(completed: Collection[str], completion: str) -> str | None:
     """Check that an upgrade is reported as complete only once (S16).
 
     `completion` identifies this upgrade, and `completed` has those that were reported before.
-    Return the violation as text, or None.
     """
     return f"S16: {completion} was reported complete twice" if completion in completed else None
 
@@ -481,7 +450,6 @@ def hook_progresses(
     Only the newest master may save, the progress must never fall, and nothing may be saved after
     the hook has succeeded. `saved` is the new progress, and `known` the previous one, if any.
     `epoch` is the number of the master that saves, and `newest_epoch` that of the newest master.
-    Return the violation as text, or None.
     """
     if epoch != newest_epoch:
         return f"S17: {saved.name} was saved in epoch {epoch}, the newest is {newest_epoch}"
@@ -499,8 +467,7 @@ def hooks_have_run(
 
     `job` says which versions are concerned, and whether to check the hooks that run before the
     acting version rises or those that run after it has risen. `announced` has the versions for
-    which any member has registered such hooks since this upgrade began. Return the violation as
-    text, or None.
+    which any member has registered such hooks since this upgrade began.
     """
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
@@ -513,8 +480,7 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
     """Check that nothing is installed on a node while it is in service (S18).
 
     Call this when an installation begins. `operates` says whether the node is still serving.
-    `member` is the node as the store knows it, or None if the store may have lost writes. Return
-    the violation as text, or None.
+    `member` is the node as the store knows it, or None if the store may have lost writes.
     """
     if operates:
         return f"S18: software is installed on {node_id} while it operates"
@@ -531,7 +497,6 @@ def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | 
     must first run it, and during the probation, in which its behaviour can still be taken back.
 
     `before` is the cluster's state before the change, and `after` is the acting version after it.
-    Return the violation as text, or None.
     """
     rollout = before.rollout if before is not None else None
     if before is None or rollout is None or before.acting is None:
@@ -559,7 +524,7 @@ def has_good_release(
     """Check that after a rollback a node serves with the release `good`, like all others (S30).
 
     The rollout had begun to install its release on this node. `is_readable` is false if the node's
-    version cannot be read, as after half an installation. Return the violation as text, or None.
+    version cannot be read, as after half an installation.
     """
     node_id, installed = member.id, member.installed
     if not is_readable or installed != good or installed.satisfies(rollout.version):
@@ -577,7 +542,6 @@ def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None
     """Check that a node has run a task, such as a restart, that was ordered for all nodes (S32).
 
     This is checked when the task is reported as finished, for each node that was not skipped.
-    Return the violation as text, or None.
     """
     if has_run:
         return None
@@ -588,8 +552,7 @@ def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
     """Check that a downgrade installs the older release only after all nodes switched (S33).
 
     Every node must already behave as the older version. `turn` is the order to install the older
-    release on one node, and `before` is the cluster's state when that order was given. Return the
-    violation as text, or None.
+    release on one node, and `before` is the cluster's state when that order was given.
     """
     if before.downgraded_from is None:
         return None
@@ -599,7 +562,7 @@ def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
 def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
     """Check that a member has no newer version installed when a downgrade ends (S33).
 
-    Nodes that were skipped are exempt. Return the violation as text, or None.
+    Nodes that were skipped are exempt.
     """
     if member.installed <= rollout.version:
         return None
@@ -610,8 +573,6 @@ def only_healthy_upgraded(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], given: Collection[str]
 ) -> str | None:
     """Check that another node is upgraded only while those already upgraded are healthy (S20).
-
-    Return the violation as text, or None.
 
     Args:
         rollout: The state of the cluster's upgrade just after the order `turn` was given.
@@ -654,8 +615,7 @@ def all_have_prepared(
 ) -> str | None:
     """Check that no node is taken down until all serving nodes have the new release ready (S25).
 
-    A node gets a release ready in its step `prepare`, for example by downloading it. Return the
-    violation as text, or None.
+    A node gets a release ready in its step `prepare`, for example by downloading it.
 
     Args:
         rollout: The state of the cluster's upgrade just after the order `turn` was given.
@@ -682,8 +642,6 @@ def nothing_upgraded_while_frozen(
     before: ClusterRecord, after: ClusterRecord, members: Mapping[str, Member], now_ms: int
 ) -> str | None:
     """Check that no node is upgraded and the acting version does not rise during a freeze (S26).
-
-    Return the violation as text, or None.
 
     Args:
         before: The cluster's state before a write by the master.
@@ -717,7 +675,7 @@ def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | No
     """Check that the acting version rises only while the members' programs are healthy (S23).
 
     Only serving members count, and only those that have asked the cluster to wait for their
-    program's health (R33). Return the violation as text, or None.
+    program's health (R33).
     """
     for member in members:
         required = member.health is not None and member.health.required
@@ -738,8 +696,7 @@ def rejected_release_is_gone(
     If an upgrade is given up after `rejected` was installed, the node must reinstall its previous
     release. Otherwise its next start would run `rejected`. The check passes anyway if the previous
     release is older than the acting version, or if the reinstallation was begun, because an
-    operator may cancel it. `work` is the node's progress in that upgrade. Return the violation as
-    text, or None.
+    operator may cancel it. `work` is the node's progress in that upgrade.
     """
     if work.undo_began is not None or work.before < acting:
         return None
@@ -750,8 +707,7 @@ def last_node_is_judged(before: ClusterRecord, members: Mapping[str, Member]) ->
     """Check that the acting version does not rise while a serving node is being upgraded (S36).
 
     The last node may serve again while its checks still run, and a rollback must remain possible
-    until they pass. `before` is the cluster's state before the acting version rose. Return the
-    violation as text, or None.
+    until they pass. `before` is the cluster's state before the acting version rose.
     """
     for turn in before.rollout.turns if before.rollout is not None else ():
         member = members.get(turn.node)
@@ -765,7 +721,7 @@ def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) ->
 
     `taken` is the member that the script has just been permitted to take down. If its program
     works, fewer than `budget` other members may be out of service or unhealthy, for whatever
-    reason. Return the violation as text, or None.
+    reason.
     """
     if not _has_working_program(taken):
         return None
@@ -781,7 +737,6 @@ def returned_when_healthy(member: Member) -> str | None:
     """Check that a member's program is healthy when a script reports it as up again (S37).
 
     With that report, the script gives back its slot, so that the next node can be taken down.
-    Return the violation as text, or None.
     """
     if is_healthy(member.health):
         return None
@@ -799,7 +754,7 @@ def switch_has_succeeded(node_id: str, acting: Version, switched_to: str) -> str
 
     This concerns programs whose switch to a version has a lasting effect, for example on a
     database. `switched_to` is the version of the program's last switch, or "" if that switch
-    failed. Return the violation as text, or None.
+    failed.
     """
     if switched_to == str(acting):
         return None
@@ -815,7 +770,6 @@ def step_ran_once(
 
     Only the steps `prepare` and `verify` may be repeated. `work` is the step that runs now. `ended`
     lists the completed steps, each as (id of the node's upgrade, step, number of the attempt).
-    Return the violation as text, or None.
     """
     may_repeat = work.step in (TurnStep.PREPARE, TurnStep.VERIFY)
     if not may_repeat and (work.turn, work.step, work.attempt) in ended:
