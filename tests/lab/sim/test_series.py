@@ -65,7 +65,7 @@ def test_series_that_have_failed_before(seed, what):
     check(seed)
 
 
-@pytest.mark.parametrize("seed", [880305, 880329, 880419, 881742])
+@pytest.mark.parametrize("seed", [880305, 880329, 880419, 881742, 96101039])
 def test_the_account_allows_for_undone_takeovers_and_for_skips(seed):
     check(seed)
 

@@ -53,6 +53,13 @@ class Ledger:
         assert has_formed(record)
         return max(self.done, world.versions.index(record.acting))
 
+    def is_left_behind(self, world: Hosts, machine: Machine) -> bool:
+        """True if a machine is older than the last good release, and has nothing to remove.
+
+        If the operator has skipped such a machine, a rollback must not upgrade it after all.
+        """
+        return machine.version < self.last_good(world) and machine.name not in self._installed
+
     def observe(self, world: Kernel, what: Observed) -> None:
         """Check the invariants when a step begins."""
         if not isinstance(what, StepBegins):

@@ -259,6 +259,7 @@ class Series(Fleet):
         self._order(StartDowngrade(version, OPERATOR, "", Strategy(ledger.budget)))
         ledger.name(good, ledger.budget)
         ledger.done = good
+        self._skipped.clear()
         self._run_until(lambda: self._record.rollout is not None, 10.0)
         self._follow_back(release)
 
@@ -268,8 +269,12 @@ class Series(Fleet):
 
     def _follow_back(self, release: int) -> None:
         self._ledger.given_up.add(release)
-        self._skipped.clear()
         self._await_end()
+        self._skipped = {
+            machine.name
+            for machine in self._machines
+            if machine.name in self._skipped and self._ledger.is_left_behind(self.world, machine)
+        }
         self._check_back()
 
     def _has_any(self, release: int) -> bool:
