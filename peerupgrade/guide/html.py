@@ -11,7 +11,7 @@ from itertools import cycle, pairwise
 from typing import TYPE_CHECKING
 
 from peerupgrade.guide import contents, heading_id, page, page_title, resource
-from peerupgrade.guide.search import Section, excerpt, search, search_words
+from peerupgrade.guide.search import QUERY_CHARACTERS_MAX, Match, search
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -40,7 +40,7 @@ _DOCUMENT = """<!DOCTYPE html>
 </html>
 """
 _CONTROLS = """<form role="search" action="{directory}index">
-<input type="search" name="search" value="{query}" maxlength="200" required
+<input type="search" name="search" value="{query}" maxlength="{limit}" required
  aria-label="Search the guide" placeholder="Search the guide">
 <button>Search</button>
 </form>
@@ -76,26 +76,26 @@ def html_page(topic: str, directory: str = "") -> str:
 
 def search_page(query: str) -> str:
     """Render the results of a search as an HTML document, with links relative to another page."""
-    words = search_words(query)
-    found = search(words)
+    found = search(query)
     if not found:
-        summary = "No section contains all of these words. Try fewer or shorter words."
+        summary = "No section contains any of these words."
     elif len(found) == 1:
         summary = "One section matches."
     else:
         summary = f"{len(found)} sections match."
     if len(found) > _RESULTS_MAX:
-        summary += f" These are the first {_RESULTS_MAX}; add a word to narrow the search."
-    results = "".join(_result(section, words) for section in found[:_RESULTS_MAX])
+        summary += f" These are the best {_RESULTS_MAX}."
+    results = "".join(map(_result, found[:_RESULTS_MAX]))
     title = f"Search for “{query}”"
     body = f'<h1>{escape(title)}</h1>\n<p>{summary}</p>\n<ol class="results">\n{results}</ol>\n'
     return make_document(title, body, "", menu=_menu("", [], ""), query=query)
 
 
-def _result(section: Section, words: list[str]) -> str:
+def _result(match: Match) -> str:
+    section = match.section
     passage = "".join(
         f"<mark>{escape(part)}</mark>" if number % 2 else escape(part)
-        for number, part in enumerate(excerpt(section.text, words))
+        for number, part in enumerate(match.passage)
     )
     title = page_title(section.topic)
     place = "" if title == section.heading else f" <small>{escape(title)}</small>"
@@ -109,13 +109,16 @@ def make_document(title: str, body: str, directory: str, *, menu: str = "", quer
     `directory` is the URL prefix of the guide's pages, relative to this page. A page with a `menu`
     also gets the search field, which shows `query`.
     """
+    controls = _CONTROLS.format(
+        directory=directory, query=escape(query), limit=QUERY_CHARACTERS_MAX
+    )
     return _DOCUMENT.format(
         title=escape(title),
         style=_STYLE,
         directory=directory,
         body=body,
         menu=menu,
-        controls=_CONTROLS.format(directory=directory, query=escape(query)) if menu else "",
+        controls=controls if menu else "",
     )
 
 

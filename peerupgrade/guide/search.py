@@ -1,19 +1,29 @@
-"""Finds the sections of the guide that contain some words.
+"""Finds the sections of the guide that best match some words.
 
-The node searches, so the pages need no script and no copy of the whole guide.
+The node searches, so the pages need no script and no copy of the whole guide. SQLite's full-text
+search does the work: it ignores the endings of words, and ranks by BM25, in which a rare word
+counts more than a common one. People type whole questions, so a section need not have every word.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from functools import cache
 from itertools import pairwise
 
 from peerupgrade.guide import contents, heading_id, page
 
-_CHARACTERS_BEFORE, _CHARACTERS_AFTER = 60, 160
+QUERY_CHARACTERS_MAX = 200
+# These are part of any question. Some are rare in the guide, and would decide the ranking.
+_FILLERS = re.compile(
+    r"a|an|the|i|my|we|our|you|it|is|are|do|does|can|should|if|in|of|to|how|what|where|which"
+)
+_HEADING_WEIGHT = 5.0
+_PASSAGE_WORDS = 36
+_MARK = "\x1f"
 
 
 @dataclass(frozen=True)
@@ -26,40 +36,47 @@ class Section:
     text: str
 
 
-def search_words(query: str) -> list[str]:
-    """Split a query into words in lower case, without the punctuation around them."""
-    return [bare for word in query.lower().split() if (bare := word.strip("\"'`,.:;?()"))]
+@dataclass(frozen=True)
+class Match:
+    """A section that was found. Every second part of `passage` is one of the wanted words."""
+
+    section: Section
+    passage: list[str]
 
 
-def search(words: list[str]) -> list[Section]:
-    """Return the sections that contain all the words, the best first.
+def search(query: str) -> list[Match]:
+    """Return the sections that have any word of the query, the best first.
 
-    Words in the heading count most, and then the words as a phrase. Sections that are equally good
-    keep the order of the menu, so that explanations precede the reference.
+    A heading that is the query comes first, such as the name of a setting or a command.
     """
-    phrase = " ".join(words)
+    import sqlite3  # only a search needs it, and Python can be built without it
 
-    def rank(section: Section) -> tuple[bool, bool, bool]:
-        heading = section.heading.lower()
-        in_heading = all(word in heading for word in words)
-        return heading == phrase, in_heading, phrase in section.text.lower()
+    query = query[:QUERY_CHARACTERS_MAX]
+    # A name such as lock_ttl_s becomes a phrase. No other character reaches SQLite's query syntax.
+    terms = [" ".join(words) for term in query.split() if (words := _words(term))]
+    terms = [term for term in terms if not _FILLERS.fullmatch(term)] or terms
+    if not terms:
+        return []
+    wanted = _words(query)
+    any_term = " OR ".join(f'"{term}"' for term in dict.fromkeys([*terms, " ".join(wanted)]))
+    sections = _all_sections()
+    with closing(sqlite3.connect(":memory:")) as index:
+        index.execute("CREATE VIRTUAL TABLE guide USING fts5(heading, text, tokenize = porter)")
+        index.executemany(
+            "INSERT INTO guide (rowid, heading, text) VALUES (?, ?, ?)",
+            ((number, one.heading, one.text) for number, one in enumerate(sections)),
+        )
+        rows = index.execute(
+            "SELECT rowid, snippet(guide, 1, ?, ?, ' … ', ?) FROM guide WHERE guide MATCH ?"
+            " ORDER BY bm25(guide, ?), rowid",
+            (_MARK, _MARK, _PASSAGE_WORDS, any_term, _HEADING_WEIGHT),
+        )
+        found = [Match(sections[number], passage.split(_MARK)) for number, passage in rows]
+    return sorted(found, key=lambda match: _words(match.section.heading) != wanted)
 
-    def matches(section: Section) -> bool:
-        text = f"{section.heading} {section.text}".lower()
-        return all(word in text for word in words)
 
-    return sorted(filter(matches, _all_sections()), key=rank, reverse=True) if words else []
-
-
-def excerpt(text: str, words: list[str]) -> list[str]:
-    """Return the passage around the best match, in parts. Every second part is one of the words."""
-    longest_first = sorted(words, key=len, reverse=True)
-    places = (text.lower().find(wanted) for wanted in (" ".join(words), *longest_first))
-    place = next((place for place in places if place >= 0), 0)
-    start = text.rfind(" ", 0, max(place - _CHARACTERS_BEFORE, 0)) + 1
-    end = text.find(" ", place + _CHARACTERS_AFTER)
-    passage = ("… " if start else "") + (text[start:] if end < 0 else f"{text[start:end]} …")
-    return re.split(f"({'|'.join(map(re.escape, longest_first))})", passage, flags=re.IGNORECASE)
+def _words(text: str) -> list[str]:
+    return re.findall(r"[^\W_]+", text.lower())
 
 
 @cache

@@ -4,11 +4,11 @@ import pytest
 
 from peerupgrade.guide import html
 from peerupgrade.guide.html import search_page
-from peerupgrade.guide.search import Section, excerpt, search, search_words
+from peerupgrade.guide.search import Match, Section, search
 
 
 def found(query):
-    return [f"{section.topic}#{section.anchor}" for section in search(search_words(query))]
+    return [f"{match.section.topic}#{match.section.anchor}" for match in search(query)]
 
 
 @pytest.mark.parametrize(
@@ -16,6 +16,7 @@ def found(query):
     [
         ("Bake TIME", "containers#the-bake-time"),
         ("token", "settings#token"),
+        ("upgrade retry", "commands#upgrade-retry"),
         ("is_active()", "library#nodeis_active"),
         ('"the port is in use"', "troubleshooting#when-a-node-starts"),
         ("appendfsync", "store#durability"),  # only in a code block
@@ -25,27 +26,50 @@ def test_the_best_section_comes_first(query, best):
     assert found(query)[0] == best
 
 
-@pytest.mark.parametrize("query", ["lease xyzzy", "?", "a.*b[", "concepts.md"])
-def test_a_section_must_show_every_word_literally(query):
+@pytest.mark.parametrize(
+    ("question", "answer"),
+    [
+        ("How do I roll back?", "rollouts#when-the-release-is-bad"),
+        ("which ports do I open in the firewall", "store#gossip"),
+        ("change redis password", "store#change-the-password"),
+        ("where are the logs", "commands#upgrade-logs"),
+        ("how to add a new server", "deploy#add-a-host"),
+        ("run a cron job only once", "containers#release-commands-cron-jobs-and-shells"),
+        ("how fast do nodes switch", "benchmarks#convergence"),
+    ],
+)
+def test_a_question_finds_its_answer_without_sharing_every_word(question, answer):
+    assert answer in found(question)[:5]
+
+
+def test_only_whole_words_are_marked_and_fillers_are_not():
+    marked = {word.lower() for match in search("a port") for word in match.passage[1::2]}
+    assert marked == {"port", "ports"}
+
+
+@pytest.mark.parametrize(
+    "query",
+    ["xyzzy", "?", "_", '"', "xyzzy* -{xyzzy}: (", "\0", "é" * 9000],
+    ids=lambda query: ascii(query[:9]),
+)
+def test_a_query_without_a_known_word_finds_nothing(query):
     assert "No section contains" in search_page(query)
 
 
-def test_an_excerpt_has_whole_words_around_the_phrase():
-    text = "time " + "before " * 50 + "Bake time" + " after" * 50
-    parts = excerpt(text, ["bake", "time"])
-    assert parts[1::2] == ["Bake", "time"]
-    assert parts[0].startswith("… before ")
-    assert parts[-1].endswith(" after …")
+@pytest.mark.parametrize("query", ["NOT", "lease AND", 'NEAR ( lease "', "how"])
+def test_no_query_is_taken_for_the_syntax_of_the_index(query):
+    assert "sections match" in search_page(query)
 
 
 def test_a_long_list_of_results_says_that_it_is_cut():
     shown = search_page("node")
-    assert "These are the first 30" in shown
+    assert "These are the best 30" in shown
     assert shown.count("</p></li>") == 30
 
 
 def test_neither_the_query_nor_a_result_becomes_markup(monkeypatch):
-    monkeypatch.setattr(html, "search", lambda _: [Section("store", "a", "<b>", "<b> and <i>")])
+    match = Match(Section("store", "a", "<b>", ""), ["<b> and ", "<i>"])
+    monkeypatch.setattr(html, "search", lambda _: [match])
     shown = search_page('x"> <i> [ {menu}')
     assert "<b>" not in shown
     assert "<i>" not in shown
