@@ -172,6 +172,16 @@ async def test_a_refused_release_is_shown_for_a_while(stage):
     assert refused_release(seen, seen.now_ms + HOUR_MS) is None
 
 
+@pytest.mark.parametrize(("admitted", "is_forgotten"), [("b", True), ("c", False)])
+async def test_a_refusal_is_forgotten_once_its_node_has_joined(stage, admitted, is_forgotten):
+    """Otherwise `why` says again that the node cannot start, as soon as it stops or is excluded."""
+    await formed(stage, V2, admit(installed=V2))
+    await told(stage, admit("b", "b"), Refused)
+    await told(stage, admit(admitted, admitted, installed=V2), Admitted)
+    seen = (await stage.call(ReadSnapshot())).snapshot
+    assert (seen.refused_release is None) == is_forgotten
+
+
 async def test_containers_displace_only_each_other_from_the_history(stage):
     await formed(stage)
     for _ in range(20):

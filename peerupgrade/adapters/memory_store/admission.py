@@ -174,7 +174,8 @@ def _refuse_release(
 def _register(tx: Transaction, holder: Member | None, member: Member, rule: str) -> Reply:
     """Store an admitted member in the place of `holder`, which had its name before."""
     state, refused = tx.state, tx.state.refused_release
-    if refused is not None and refused.installed == str(member.installed) and not rule:
+    is_over = refused and (refused.installed == str(member.installed) or refused.id == member.id)
+    if is_over and not rule:
         state.refused_release = None
     state.excluded.pop(member.id, None)  # a later incarnation has taken the name
     if member.has_woken:  # it was only frozen or cut off

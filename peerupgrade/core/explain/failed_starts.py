@@ -32,7 +32,7 @@ def failed_starts(snapshot: Snapshot, now_ms: int) -> Iterator[str]:
     yield from (evidence for _, evidence, _ in failed_applications(snapshot, now_ms))
     refused = snapshot.refused_release
     if refused is not None and now_ms < refused.at_ms + REFUSAL_MS:
-        member = snapshot.members.get(refused.id)
+        member = snapshot.members.get(refused.id)  # older releases keep the note when they join
         if member is None or member.joined_at_ms < refused.at_ms:
             yield f"{refused.id} cannot start, because release {refused.installed} was refused"
 

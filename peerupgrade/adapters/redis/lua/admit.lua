@@ -126,7 +126,7 @@ if reverted then
     bake = '',
   }, 'change forgotten', request.id, reverted_name)
 end
-if rule == '' and last_refused.installed == request.installed then
+if rule == '' and (last_refused.installed == request.installed or last_refused.id == request.id) then
   redis.call('HDEL', RECORD, '_refused_release')
 end
 keep_scheme()
