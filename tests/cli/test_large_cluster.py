@@ -62,6 +62,25 @@ def test_exclusions_end_at_an_unknown_name_and_say_what_was_done(run, resting):
     assert "typo" in err
 
 
+@pytest.mark.parametrize(
+    ("names", "untried"),
+    [
+        (["n1", "typo", "n2"], "n2 was not tried"),
+        (["typo", *NAMES[:7]], "n1, n2, n3, n4, n5, n6 and n7 were not tried"),
+        (["n1", "typo"], ""),
+    ],
+)
+@pytest.mark.parametrize(
+    "command", [("exclude", "--reason", "rack", "--confirm-stopped"), ("upgrade", "skip")]
+)
+def test_a_refusal_names_the_nodes_that_were_not_tried(run, failing, command, names, untried):
+    code, _, err = run(*command, *names)
+    assert code != ExitCode.OK
+    assert "typo" in err
+    assert untried in err
+    assert ("not tried" in err) == bool(untried)
+
+
 def test_what_an_exclusion_means_is_said_once_for_all_nodes(run, resting):
     code, _, err = run("exclude", "n1", "n2", "--reason", "rack", "--confirm-stopped")
     assert code == ExitCode.OK

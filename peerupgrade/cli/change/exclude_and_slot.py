@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Annotated, Literal
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from peerupgrade.cli.change.each_node import send_for
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, author, flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, NodeNames, Target, connect, next_poll
@@ -43,11 +45,10 @@ async def exclude(
         peerupgrade exclude n3 --confirm-stopped --reason "its disk is broken"
         peerupgrade exclude n7 n8 n9 --confirm-stopped --reason "the rack is gone"
     """
-    client = connect(target)
-    for name in dict.fromkeys(names):
-        await client.exclude(
-            name=name, by=author(by), reason=reason, confirm_stopped=confirm_stopped
-        )
+    client, distinct = connect(target), list(dict.fromkeys(names))
+    send = partial(client.exclude, by=author(by), reason=reason, confirm_stopped=confirm_stopped)
+    for name in distinct:
+        await send_for(name, distinct, send)
         if not target.as_json:
             print_message(f"{name} is excluded")
     if not target.as_json:

@@ -18,6 +18,7 @@ from peerupgrade.api.rollout_goal import Goal, goal_of, is_doing_it, judge
 from peerupgrade.api.structs.status import Health
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
+from peerupgrade.cli.change.each_node import send_for
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
 from peerupgrade.cli.options.duration import DURATION
@@ -210,9 +211,9 @@ class Control(Target):
         the error is raised and no further one is sent. With `--wait`, the method then follows the
         rollout to its end, and the exit code says whether it has succeeded.
         """
-        *others, last = dict.fromkeys(names)
+        *others, last = distinct = list(dict.fromkeys(names))
         for name in others:
-            await send(name=name)
+            await send_for(name, distinct, send)
             if not self.as_json:
                 print_message(f"{name} {result}")
         return await self.finish(client, await send(name=last), f"{last} {result}")
@@ -460,6 +461,8 @@ async def abort(
     drained and gets the last good one: first the broken nodes, then the others in reverse order. A
     rollback can also follow an abort or the end of the rollout, until the acting version has risen.
     The acting version does not rise to an aborted release, even if every node has it.
+
+    With --wait the exit code is 0 after a complete rollback, and 5 after an abort without one.
 
     Examples:
         peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
