@@ -100,7 +100,8 @@ def make_headline(
         return Headline(state="urgent", text=f"Action needed: {concerns[0].evidence}{also}")
     phrases = [concern.evidence for concern in concerns[:1]]
     if rollout is not None and rollout.done is not None:
-        phrases.insert(0, f"{rollout.done} of {rollout.total} nodes are done")
+        verb = "is" if rollout.done == 1 else "are"
+        phrases.insert(0, f"{rollout.done} of {rollout.total} nodes {verb} done")
     if phrases:
         return Headline(state="busy", text=f"In progress: {'; '.join(phrases)}")
     return _headline_of_members(members, now_ms, failed_starts)

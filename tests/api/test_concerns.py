@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from peerupgrade.api.concerns import find_concerns, make_headline
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
+from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.reasons import member_reasons, rollout_reasons
 from tests.core.builders import V, member
 
@@ -57,10 +58,18 @@ def older(name):
                 0,
             ),
             "drain failed on n1: no /srv/n1; the same holds for n2 and n10",
-            "peerupgrade upgrade skip n1; the same advice applies to n2 and n10",
+            "peerupgrade upgrade skip n1 n2 n10",
+        ),
+        (
+            lambda name: member_reasons.suspended(
+                name, "it failed", f"peerupgrade upgrade logs {name}, then upgrade retry {name}", 0
+            ),
+            "it failed; the same holds for n2 and n10",
+            "peerupgrade upgrade logs n1, then upgrade retry n1;"
+            " the same advice applies to n2 and n10",
         ),
     ],
-    ids=["older", "away", "second verb", "output and command"],
+    ids=["older", "away", "second verb", "output and command", "command for one node"],
 )
 def test_a_blocker_of_several_nodes_is_worded_for_all(describe, evidence, remedy):
     (concern,) = find_concerns(for_three(describe))
@@ -79,6 +88,20 @@ def test_nodes_that_have_died_together_form_one_group_although_their_seconds_dif
         "b, c and d are unreachable; they last reached the store 9 to 12 s ago;"
         " a has not heard from them for 8 s"
     )
+
+
+@pytest.mark.parametrize(
+    ("count", "remedy"), [(30, "upgrade retry {}"), (2, "leave it out: upgrade skip {}")]
+)
+def test_a_command_names_only_the_first_node_if_all_would_not_read_well(count, remedy):
+    names = [f"n{number + 1}" for number in range(count)]
+    (concern,) = find_concerns(Blocker(subject=name, remedy=remedy.format(name)) for name in names)
+    assert concern.remedy.startswith(f"{remedy.format('n1')}; the same advice applies to n2")
+
+
+@pytest.mark.parametrize(("done", "text"), [(1, "1 of 5 nodes is"), (2, "2 of 5 nodes are")])
+def test_the_headline_counts_finished_nodes_in_good_english(done, text):
+    assert make_headline((), Rollout(done=done, total=5)).text == f"In progress: {text} done"
 
 
 def test_the_headline_about_several_nodes_is_a_sentence():

@@ -1,8 +1,9 @@
 """Words one blocker for all the nodes that have it.
 
 Blockers arrive as finished texts about one node each, possibly from another release. A text is put
-into the plural only if it has one of a few plain forms. Any other text stays as it is, so that its
-commands can be pasted and a program's output is not changed, and the other names follow it.
+into the plural only if it has one of a few plain forms. A command that accepts several nodes gets
+all their names. Any other text stays as it is, so that its commands can be pasted and a program's
+output is not changed, and the other names follow it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import re
 from collections.abc import Sequence
 from itertools import zip_longest
 
-from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.names import NAMES_MAX, names_in_prose, sort_naturally
 
 _NAME = "\0"  # stands for the node in a text
 _PLURAL_BEGINNINGS = {
@@ -34,6 +35,8 @@ _PLURAL_CLAUSES = {
 # Nodes that fail together differ in these times by a second or two.
 _SECONDS = re.compile(r"(the store|from it for|for another|ends in|ended) (\d+) s\b")
 _EXCLUDE_ONE, _EXCLUDE_SOME = "exclude it if it is gone", "exclude any that are gone"
+_TAKES_SEVERAL = re.compile(r"upgrade (retry|skip) \0")  # commands that accept several names
+_ABOUT_ONE = re.compile(r"\0|\b(it|its|the node)\b")
 _AS_OBJECT = re.compile(r"[^:\0]*\b(on|start) \0( again| with |[:,;]|$)")
 _STILL_SINGULAR = re.compile(r"\b(it|its|the node|peerupgrade|(and|but) \w+s)\b")
 
@@ -67,6 +70,9 @@ def shared_remedy(remedy: str, names: Sequence[str], *, are_equal: bool) -> str:
     for_all = remedy.replace(_EXCLUDE_ONE, _EXCLUDE_SOME)
     if _NAME not in _without_name(names[0], remedy):
         return for_all
+    commands = _without_name(names[0], for_all)
+    if len(names) <= NAMES_MAX and not _ABOUT_ONE.search(_TAKES_SEVERAL.sub("", commands)):
+        return commands.replace(_NAME, " ".join(sort_naturally(names)))
     others = names_in_prose(names[1:])
     return _in_plural(for_all, names) or f"{remedy}; the same advice applies to {others}"
 
