@@ -11,7 +11,9 @@ import stat
 import time
 from contextlib import suppress
 
-_GRACE_S = 3.0  # a thread that the test has told to stop may still be closing its connections
+# A thread that the test has told to stop may still be closing its connections. Only the pauses
+# count as its time, because no thread runs during a collection, which is slow after many tests.
+_PAUSES_S = [0.01 * 2**number for number in range(9)]
 
 
 def open_sockets():
@@ -27,12 +29,12 @@ def open_sockets():
 
 def leaked_since(before):
     """Describe the sockets that have been opened since `before` and stay open."""
-    deadline_s = time.monotonic() + _GRACE_S
+    pauses_s = _PAUSES_S.copy()
     while opened := [fd for inode, fd in open_sockets().items() if inode not in before]:
-        if time.monotonic() > deadline_s:
+        if not pauses_s:
             return [_describe(fd) for fd in opened]
         gc.collect()  # a socket that nothing refers to warns now, while its own test is running
-        time.sleep(0.01)
+        time.sleep(pauses_s.pop(0))
     return []
 
 
