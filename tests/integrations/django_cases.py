@@ -71,7 +71,9 @@ class Project:
 
     def add(self, name, operations, attributes=""):
         text = MIGRATION.format(after=self.last, operations=operations, attributes=attributes)
-        (self.directory / f"{name}.py").write_text(text)
+        draft = self.directory / "draft"  # a node's thread must not import half a file
+        draft.write_text(text)
+        draft.replace(self.directory / f"{name}.py")
         sys.path_importer_cache.pop(str(self.directory), None)
         self.last = name
 

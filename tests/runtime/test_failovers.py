@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, suppress
 
 import pytest
 import pytest_asyncio
+import redis
 
 from peerupgrade import ConfigError, Node, PeerUpgradeError, Settings, UnavailableError
 from peerupgrade.adapters.embedded.address import free_port
@@ -133,7 +134,8 @@ async def test_a_user_that_may_not_subscribe_loses_no_write(stack, tmp_path, rig
             await asyncio.sleep(0.005)
 
     async def is_promoted():
-        return (await run(new.url, "INFO", "replication"))["role"] == "master"
+        with suppress(redis.ConnectionError):  # the promotion closes all connections
+            return (await run(new.url, "INFO", "replication"))["role"] == "master"
 
     writers = [asyncio.create_task(write(prefix)) for prefix in "abc"]
     await until(lambda: len(acknowledged) > 30)
