@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor, wait
+from concurrent.futures import wait
 from dataclasses import dataclass, field
 from itertools import islice
-from multiprocessing import get_context
 
 from peerupgrade.lab.sim.checks.coverage import INVARIANTS
 from peerupgrade.lab.sim.crashpoints import CRASH_POINTS
 from peerupgrade.lab.sim.faults import FAULTS
 from peerupgrade.lab.sim.seed_run import SeedResult, run_seed
+from peerupgrade.lab.sim.workers import Workers
 
 _AHEAD = 8  # seeds queued per process; an interruption waits only for those that are running
 _POLL_S = 0.2
@@ -86,7 +86,7 @@ def run_seeds(
             yield run_seed(seed, nodes)
         return
     left = iter(seeds)
-    with ProcessPoolExecutor(processes, mp_context=get_context("spawn")) as pool:
+    with Workers(processes) as pool:
         pending = deque(
             pool.submit(run_seed, seed, nodes) for seed in islice(left, _AHEAD * processes)
         )
@@ -94,7 +94,7 @@ def run_seeds(
             while pending:
                 while not wait([pending[0]], _POLL_S).done:
                     check()
-                check()  # a signal to the process group also kills the workers, which is no error
+                check()
                 yield pending.popleft().result()
                 pending.extend(pool.submit(run_seed, seed, nodes) for seed in islice(left, 1))
         finally:

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from multiprocessing import active_children
 from pathlib import Path
 from random import Random
 
@@ -19,6 +20,7 @@ from peerupgrade.lab.sim.campaign import Campaign, run_seeds
 from peerupgrade.lab.sim.faults import FAULTS
 from peerupgrade.lab.sim.seed_plan import draw_config
 from peerupgrade.lab.sim.seed_run import run_seed, shrink_seed
+from peerupgrade.lab.sim.workers import Workers
 from peerupgrade.lab.sim.world import World
 from tests.support.waiting import wait_until
 
@@ -197,16 +199,26 @@ def test_a_machine_saves_states_in_order(seed):
     assert machine.disk == PersistedState("19")
 
 
+def is_running(pid):
+    """An orphan that has ended stays a zombie in a container without an init process."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="children are found in /proc")
 @pytest.mark.parametrize(
-    ("send", "number"),
+    ("send", "number", "status"),
     [
-        (os.kill, signal.SIGINT),
-        pytest.param(os.kill, signal.SIGTERM, marks=pytest.mark.trial),
-        (os.killpg, signal.SIGTERM),  # as from timeout(1), so the workers die at once
+        pytest.param(os.kill, signal.SIGINT, ExitCode.INTERRUPTED, marks=pytest.mark.trial),
+        pytest.param(os.kill, signal.SIGTERM, ExitCode.INTERRUPTED, marks=pytest.mark.trial),
+        (os.killpg, signal.SIGINT, ExitCode.INTERRUPTED),  # as from a terminal
+        (os.killpg, signal.SIGTERM, ExitCode.INTERRUPTED),  # as from timeout(1)
+        (os.kill, signal.SIGKILL, -signal.SIGKILL),
     ],
 )
-def test_an_interrupted_campaign_leaves_no_process(send, number):
+def test_an_interrupted_campaign_leaves_no_process(send, number, status):
     command = [sys.executable, "-m", "peerupgrade", "sim", "--seeds", "100000", "--processes", "2"]
     campaign = subprocess.Popen(
         command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0
@@ -214,13 +226,23 @@ def test_an_interrupted_campaign_leaves_no_process(send, number):
     try:
         listed = Path(f"/proc/{campaign.pid}/task/{campaign.pid}/children")
         wait_until(lambda: len(listed.read_text().split()) >= 2)
-        workers = [int(pid) for pid in listed.read_text().split()]
+        workers = listed.read_text().split()
         send(campaign.pid, number)
-        assert campaign.wait(300) == ExitCode.INTERRUPTED
-        wait_until(lambda: not any(Path(f"/proc/{pid}").exists() for pid in workers))
+        assert campaign.wait(300) == status
+        wait_until(lambda: not any(map(is_running, workers)))
     finally:
         campaign.kill()
         campaign.wait()
+
+
+def test_a_worker_survives_signals_even_while_it_starts():
+    others = set(active_children())
+    with Workers(1) as pool:
+        answer = pool.submit(os.getpid)
+        (worker,) = set(active_children()) - others
+        os.kill(worker.pid, signal.SIGINT)
+        os.kill(worker.pid, signal.SIGTERM)
+        assert answer.result() == worker.pid
 
 
 def test_a_node_is_not_blamed_for_a_report_that_the_store_has_lost_unnoticed():

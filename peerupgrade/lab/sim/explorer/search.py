@@ -12,9 +12,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
-from concurrent.futures import ProcessPoolExecutor, wait
+from concurrent.futures import wait
 from copy import copy
 from dataclasses import dataclass, field
+from functools import partial
 from multiprocessing import get_context
 from time import perf_counter
 
@@ -36,6 +37,7 @@ from peerupgrade.lab.sim.explorer.small_world import (
     formed,
 )
 from peerupgrade.lab.sim.story import of_effect, outcome
+from peerupgrade.lab.sim.workers import Workers
 
 _ROUND_S, _ROUNDS = 10.0, 4
 _POLL_S = 0.5
@@ -200,12 +202,8 @@ def explore_all(
         progress: Is called with the index of a cluster, the number of its visited states, and the
             number of states left.
     """
-    context = get_context("spawn")
-    counters = context.RawArray("Q", 2 * len(names) + 1)
-    pool = ProcessPoolExecutor(
-        processes, mp_context=context, initializer=_share, initargs=(counters,)
-    )
-    with pool:
+    counters = get_context("spawn").RawArray("Q", 2 * len(names) + 1)
+    with Workers(processes, partial(_share, counters)) as pool:
         try:
             searches = [
                 pool.submit(_search, name, index, sample) for index, name in enumerate(names)
