@@ -182,7 +182,10 @@ class Series(Fleet):
                 invariant = "S49" if flaw is Flaw.NONE else "S55"
                 require(f"{invariant}: the rollout neither ends nor pauses")
             rollout = self._record.rollout
-            if rollout is None or rollout.rollback:
+            if rollout is None:
+                return
+            if rollout.rollback:
+                self._skip_first_victims(flaw)
                 return
             world.narrate(f"the operator looks: {rollout.pause and rollout.pause.reason}")
             if self._chance(0.7 if world.config.takes_over else 0.3):
@@ -203,8 +206,8 @@ class Series(Fleet):
         if not (goes_back and world.command(AbortRollout(OPERATOR, rollback=True))):
             self._note_rejection(release)
             world.command(AbortRollout(OPERATOR))
-        elif flaw is Flaw.BREAKS_OLD and not self._has_any(self._ledger.last_good(world)):
-            self._skip_first_victims()
+        else:
+            self._skip_first_victims(flaw)
 
     def _note_rejection(self, release: int) -> None:
         if self._flaws[release] is Flaw.FAILS_VERIFY:
@@ -291,12 +294,14 @@ class Series(Fleet):
             what = "S54: the rollback" if goes_back else "S49: the abort"
             require(f"{what} does not end" + (f": {pause.reason}" if pause else ""))
 
-    def _skip_first_victims(self) -> None:
+    def _skip_first_victims(self, flaw: Flaw) -> None:
         """Follow the guide if a rollback pauses because the rejected release breaks restored nodes.
 
         That pause is right only if no node has kept the good release. Nothing then tells this case
         from a broken good release, and going on would stop the only nodes that serve.
         """
+        if flaw is not Flaw.BREAKS_OLD or self._has_any(self._ledger.last_good(self.world)):
+            return
         for _ in self._machines:
             self._run_until(self._has_stopped)
             rollout = self._record.rollout
