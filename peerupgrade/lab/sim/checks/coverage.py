@@ -155,8 +155,8 @@ INVARIANTS: Mapping[str, str] = {
         "A working release does not pass its bake time, although its containers end only in order."
     ),
     "S53 a rollback leads to the last good release": (
-        "A rollback leaves a member with another release than the last good one, or a step installs"
-        " a release that was given up and that no operator has named since."
+        "A rollback leaves a member that was not skipped with another release than the last good"
+        " one, or a step installs a release that was given up and that no operator has named since."
     ),
     "S54 a rollback ends by itself": (
         "A rollback stalls, as when the release has broken what all nodes share, or restarts more"
