@@ -1,6 +1,7 @@
 """Nodes whose store is far away, or whose name service is slow."""
 
 import asyncio
+import re
 import socket
 import threading
 from contextlib import AsyncExitStack, aclosing
@@ -170,11 +171,11 @@ async def test_a_start_ends_if_no_master_can_be_elected(url, tmp_path, ephemeral
     locks = tuple(f"unix://{tmp_path}/{name}" for name in "ab")
     own = {} if ephemeral else {"ephemeral": False, "name": "a", "state_dir": str(tmp_path / "a")}
     node = container(url, lock_servers=locks, lock_ttl_s=0.6, start_timeout_s=1.0, **own)
-    text = "no master can be elected: cannot connect"
+    text = "no master can be elected: .*cannot connect"  # a busy machine adds a reason of its own
     async with asyncio.timeout(WAIT_S):
         if ephemeral:
             async with node:
-                assert text in caplog.text
+                assert re.search(text, caplog.text)
         else:
             with pytest.raises(UnavailableError, match=text):
                 await node.__aenter__()
