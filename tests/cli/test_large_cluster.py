@@ -97,7 +97,7 @@ def test_the_status_of_a_rollout_shows_the_nodes_that_are_down(run, failing):
 
 def test_status_counts_the_nodes_that_are_down(run, failing):
     out = " ".join(run("status")[1].split())
-    assert "30 nodes install failed" in out
+    assert "install failed on 30 nodes" in out
     assert "n110 away" in out
     assert "and 20 more" in out
 

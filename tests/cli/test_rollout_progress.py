@@ -59,3 +59,11 @@ def test_nodes_in_the_same_step_are_named_together(steps, expected):
         for number, step in enumerate(steps, 1)
     )
     assert short_progress(Rollout(members=members)).partition(", ")[2] == expected
+
+
+def test_a_failed_step_comes_before_its_nodes():
+    members = tuple(
+        RolloutMember(name=name, state="in_progress", step="install", step_state="failed")
+        for name in ("n2", "n3")
+    )
+    assert short_progress(Rollout(members=members)).endswith(", install failed on n2 and n3")

@@ -65,7 +65,10 @@ def short_progress(rollout: Rollout) -> str:
     parts = [_bar(rollout)]
     for step, names in names_by_step.items():
         nodes = names_in_prose(names, _NAMED_MAX) if are_named else counted(len(names), "node")
-        parts.append(f"{nodes} {'are next' if step == _IS_NEXT and len(names) > 1 else step}")
+        if step == _IS_NEXT and len(names) > 1:
+            parts.append(f"{nodes} are next")
+        else:
+            parts.append(f"{step} on {nodes}" if step.endswith(" failed") else f"{nodes} {step}")
     return ", ".join(parts)
 
 
