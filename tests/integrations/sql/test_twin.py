@@ -209,8 +209,8 @@ def databases(server):
         ("sqlite", range(20)),
         ("postgresql", range(10)),
         *(
-            pytest.param(dialect, range(n, n + 250), marks=pytest.mark.trial)
-            for n in range(10, 1010, 250)
+            pytest.param(dialect, range(n, n + 125), marks=pytest.mark.trial)
+            for n in range(10, 1010, 125)
             for dialect in ("sqlite", "postgresql")
         ),
     ],
