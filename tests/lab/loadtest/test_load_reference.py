@@ -22,6 +22,7 @@ AHEAD = "unshare --time --fork --monotonic {host} --boottime {host}"
 TRIP_MS, SLOW_MS = 100, 500
 
 
+@pytest.mark.alone
 @pytest.mark.asyncio
 async def test_known_delays_are_reported_within_a_tenth_although_a_clock_is_off(tmp_path):
     """A switch takes three round trips, and its confirmation another one."""
