@@ -60,6 +60,11 @@ DEEDS = (
 CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "after"))
 
 
+def around(*kinds: DecisionKind) -> tuple[str, ...]:
+    """Name the crash points just before and after the master stores these kinds of decisions."""
+    return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
+
+
 def deed(effect: effects.Effect) -> str:
     """Return the name of a node's action, such as "persist", for naming its crash points.
 

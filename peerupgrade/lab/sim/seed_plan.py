@@ -26,7 +26,10 @@ from peerupgrade.lab.sim.faults import (
     HIDDEN_FAILOVER,
     LATER_FAULTS,
     LOST,
+    OLDER_AGENT,
     PUT_BACK_IN_BAKE,
+    RARE_ARMED,
+    RETIRED,
     SLOW_ROLLOUT,
     Injection,
 )
@@ -75,6 +78,12 @@ _LIVENESS_FAULTS = re.compile(
 )
 _SLOW_ROLLOUT_S = (7.0, 14.0, 21.0)
 _MIXED = 0.2  # share of worlds in which some nodes do not check in
+
+# These seeds have few faults, so that the master gets as far as its rare decisions.
+_RARE_DECISIONS = (19, 14)
+_RARE_DECISION_FAULTS = re.compile("messages|pub/sub|master res")
+_AIMED_S = {RARE_ARMED: 1.0, OLDER_AGENT: 1.0, RETIRED: 7.0}
+_ARMS_BAKES = 0.3  # share of platforms on which nodes fail at the decisions about a bake time
 
 _ANONYMOUS = (5, 4)  # these seeds have an anonymous store, which also fails over behind a proxy
 
@@ -159,6 +168,10 @@ def _is_about_liveness(seed: int) -> bool:
     return seed % _LIVENESS[0] == _LIVENESS[1]
 
 
+def _is_about_rare_decisions(seed: int) -> bool:
+    return seed % _RARE_DECISIONS[0] == _RARE_DECISIONS[1]
+
+
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
     """Yield the names of the simulated nodes whose upgrade has a prepare step, like a download.
 
@@ -195,21 +208,29 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
         plan += _at_times(HIDDEN_FAILOVER, times_s, len(plan), rng)
     if _is_platform(seed):
         kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
+        if checks_in and (arming := child(seed, RARE_ARMED)).random() < _ARMS_BAKES:
+            last = len(plan) + len(_PUT_BACK_S)
+            kept += _at_times(RARE_ARMED, (_AIMED_S[RARE_ARMED],), last, arming)
         if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:
             return kept + _at_times(CRASH_LOOP, (rng.uniform(*_CRASH_LOOP_S),), len(plan), rng)
         return kept + _at_times(PUT_BACK_IN_BAKE, _PUT_BACK_S, len(plan), rng)
     if _is_about_takeovers(seed):
-        kept = [
-            event for event in plan if event.kind == START or _TAKEOVER_FAULTS.match(event.kind)
-        ]
-        return kept + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
+        return _only(_TAKEOVER_FAULTS, plan) + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
     if checks_in and _is_about_liveness(seed):
-        kept = [
-            event for event in plan if event.kind == START or _LIVENESS_FAULTS.match(event.kind)
-        ]
+        kept = _only(_LIVENESS_FAULTS, plan)
         fault = _at_times(rng.choice((LOST, CUT_OFF)), (rng.uniform(6.0, 20.0),), len(plan), rng)
         return kept + fault + _at_times(SLOW_ROLLOUT, _SLOW_ROLLOUT_S, len(plan) + 1, rng)
+    if checks_in and _is_about_rare_decisions(seed):
+        return _only(_RARE_DECISION_FAULTS, plan) + [
+            Happening(number, kind, at_s, rng.getrandbits(64))
+            for number, (kind, at_s) in enumerate(_AIMED_S.items(), len(plan))
+        ]
     return plan
+
+
+def _only(faults: re.Pattern[str], plan: Sequence[Happening]) -> list[Happening]:
+    """Keep the starts of the nodes, and the faults whose names match."""
+    return [event for event in plan if event.kind == START or faults.match(event.kind)]
 
 
 def _at_times(kind: str, times_s: Sequence[float], number: int, rng: Random) -> list[Happening]:

@@ -18,6 +18,7 @@ from peerupgrade.errors import ExitCode
 from peerupgrade.lab import invariants
 from peerupgrade.lab.sim.campaign import Campaign, run_seeds
 from peerupgrade.lab.sim.faults import FAULTS
+from peerupgrade.lab.sim.faults.rare_decisions import RARE_POINTS
 from peerupgrade.lab.sim.seed_plan import draw_config
 from peerupgrade.lab.sim.seed_run import run_seed, shrink_seed
 from peerupgrade.lab.sim.workers import Workers
@@ -49,6 +50,13 @@ def test_masters_fail_while_they_declare_a_bake_time_void(seed, when):
     outcome = run_seed(seed, 5, checks_in=False)
     assert outcome.problem == ""
     assert outcome.sprung[f"{when} commit bake void"]
+
+
+def test_masters_fail_at_the_decisions_that_random_faults_seldom_reach():
+    """Without seeds that aim at them, `sim` could fail because a crash point was never reached."""
+    outcomes = [run_seed(seed) for seed in (14, 20)]
+    assert [one.problem for one in outcomes] == ["", ""]
+    assert [point for point in RARE_POINTS if not any(one.sprung[point] for one in outcomes)] == []
 
 
 @pytest.mark.trial

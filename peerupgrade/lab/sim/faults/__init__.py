@@ -8,7 +8,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import partial
 
-from peerupgrade.lab.sim.faults import network_faults, node_faults, operator_faults, server_faults
+from peerupgrade.lab.sim.faults import (
+    network_faults,
+    node_faults,
+    operator_faults,
+    rare_decisions,
+    server_faults,
+)
 from peerupgrade.lab.sim.faults.injection import Fault, Injection, on_a_machine
 
 __all__ = ["FAULTS", "FIRST_FAULTS", "LATER_FAULTS", "Fault", "Injection"]
@@ -108,6 +114,8 @@ CRASH_LOOP = "container crashes in a loop"
 SLOW_ROLLOUT = "slow rollout started"
 LOST, CUT_OFF = "machine lost for long", "node cut from the store for long"
 HIDDEN_FAILOVER = "store failed over behind a proxy"
+RARE_ARMED, RETIRED = "rare crash points armed", "old nodes retired after an abort"
+OLDER_AGENT = "formed with an older peerupgrade"
 _LONG_S = (10.0, 25.0)
 
 FAULTS: Mapping[str, Fault] = {
@@ -118,6 +126,9 @@ FAULTS: Mapping[str, Fault] = {
     CRASH_LOOP: node_faults.crash_in_a_loop,
     HIDDEN_FAILOVER: server_faults.fail_over_unseen,
     SLOW_ROLLOUT: operator_faults.roll_out_slowly,
+    RARE_ARMED: rare_decisions.arm,
+    OLDER_AGENT: rare_decisions.form_with_older_agent,
+    RETIRED: rare_decisions.abort_and_retire,
     LOST: partial(node_faults.kill, for_s=_LONG_S),
     CUT_OFF: partial(network_faults.cut, flags=("requests_cut", "answers_cut"), for_s=_LONG_S),
 }

@@ -24,24 +24,16 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.lab.sim.crashpoints import around
 from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
 from peerupgrade.lab.sim.faults.node_faults import arm_at
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.orchestrator import BUDGET, Orchestrator
 
-
-def _around(*kinds: DecisionKind) -> tuple[str, ...]:
-    """Name the moments just before and after the master stores these kinds of decisions.
-
-    These moments are crash points, at which the simulator can make a node fail.
-    """
-    return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
-
-
-_DOWNGRADE_POINTS = _around(
+_DOWNGRADE_POINTS = around(
     DecisionKind.FORMATS_ENFORCED, DecisionKind.LOWERED, DecisionKind.DOWNGRADE_REFUSED
 )
-_ROLLOUT_POINTS = _around(
+_ROLLOUT_POINTS = around(
     DecisionKind.PREPARING,
     DecisionKind.STAGE_ENDED,
     DecisionKind.PROBATION_DUE,
@@ -49,9 +41,9 @@ _ROLLOUT_POINTS = _around(
     DecisionKind.PROBATION_PASSED,
     DecisionKind.PROBATION_WITHDRAWN,
 )
-_VOID_POINTS = _around(DecisionKind.BAKE_VOID)
-_LEVEL_POINTS = _around(DecisionKind.LEVEL_RAISED)
-_REPARTITION_POINTS = _around(
+_VOID_POINTS = around(DecisionKind.BAKE_VOID)
+_LEVEL_POINTS = around(DecisionKind.LEVEL_RAISED)
+_REPARTITION_POINTS = around(
     DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
 )
 _MOVE_POINTS = ("before moverecords", "after moverecords")
@@ -224,7 +216,7 @@ def repartition(fault: Injection) -> bool:
         arm_at(fault, fault.rng.choice(_REPARTITION_POINTS))
     is_accepted = world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
     if is_accepted:  # always, because these points need a replica that is missing, too
-        arm_at(fault, fault.rng.choice(_around(DecisionKind.REPARTITION_REPEATED)))
+        arm_at(fault, fault.rng.choice(around(DecisionKind.REPARTITION_REPEATED)))
         if fault.rng.random() < _MOVE_ARMED:
             arm_at(fault, fault.rng.choice(_MOVE_POINTS))
     return is_accepted
