@@ -35,7 +35,7 @@ class Ledger:
     def check(self, shown: Iterable[Receipt], now_ms: int) -> None:
         """Change the identity if a receipt belongs to a write that the store has lost."""
         for receipt in shown:
-            if self._has_lost(receipt):  # mutant: R62
+            if self.has_lost(receipt):  # mutant: R62
                 self.renamed_ms = max(now_ms, receipt.renamed_ms + 1)
 
     def issue(self, now_ms: int) -> None:
@@ -47,7 +47,8 @@ class Ledger:
         """Return a copy that changes independently, as for a replica."""
         return replace(self, times_ms=dict(self.times_ms))
 
-    def _has_lost(self, receipt: Receipt) -> bool:
+    def has_lost(self, receipt: Receipt) -> bool:
+        """True if a receipt belongs to a write whose loss the store has yet to notice."""
         if receipt.renamed_ms != self.renamed_ms:
             # An earlier loss is being dealt with, unless the change of identity was lost, too.
             return receipt.renamed_ms > self.renamed_ms  # mutant: R62 twice

@@ -6,6 +6,7 @@ import pytest
 
 from peerupgrade.adapters.memory_store.ledger import Ledger
 from peerupgrade.core.messages.inputs import Stop
+from peerupgrade.core.messages.requests import Exclude
 from peerupgrade.core.model.receipts import Receipt, Receipts
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.judging import ViolationError
@@ -74,6 +75,39 @@ def test_a_raise_waits_for_the_lease_of_a_lost_member_that_is_cut_off():
     cluster.upgrade(cluster.a)
     cluster.run(20.0)
     assert (cluster.acting, b.node.membership.operating) == ("1.1", None)
+
+
+def exclude_b_after_its_renewals_were_lost(*, confirm_stopped=False):
+    cluster = Hosted(lease_s=6.0)
+    b = cluster.start("b", 0, 2.0)
+    cluster.store.replicate()
+    cluster.run(12.0)
+    cluster.fail_over()
+    b.link.requests_cut = b.link.answers_cut = b.link.bus_cut = True
+    incarnation = b.node.membership.incarnation
+    cluster.world.execute(Exclude("b", "ann", "gone", confirm_stopped, incarnation), "operator")
+    assert "b" not in cluster.store.state.members
+    return cluster, b
+
+
+def test_a_member_whose_renewal_was_lost_can_be_excluded_and_serves_until_its_lease_ends():
+    """The guarantees list this limit under "Anonymous stores"."""
+    cluster, b = exclude_b_after_its_renewals_were_lost()
+    assert b.node.membership.operating is not None
+    cluster.run(10.0)
+    assert b.node.membership.operating is None
+
+
+def test_the_checker_notices_such_a_member_if_it_serves_beyond_its_lease():
+    cluster, b = exclude_b_after_its_renewals_were_lost()
+    cluster.world.set_clock(b, drift=0.1, jump_s=0.0)
+    with pytest.raises(ViolationError, match="S8"):
+        cluster.run(10.0)
+
+
+def test_a_lost_renewal_does_not_excuse_a_false_claim_that_a_member_has_stopped():
+    with pytest.raises(ViolationError, match="S8"):
+        exclude_b_after_its_renewals_were_lost(confirm_stopped=True)
 
 
 def test_the_master_is_a_witness_of_what_was_broadcast():

@@ -144,6 +144,10 @@ def test_two_primaries_of_a_split_store_can_assign_the_same_epoch():
     assert problem.endswith("was assigned twice")
 
 
+def test_an_anonymous_store_can_exclude_a_member_that_has_renewed_its_lease_at_an_old_primary():
+    assert run_seed(97000209).problem == ""
+
+
 def test_operators_wait_for_the_rollback_of_a_single_node():
     assert run_seed(62901806).problem == ""
 

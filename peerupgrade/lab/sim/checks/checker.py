@@ -138,11 +138,12 @@ class Checker:
     def _check_moment(self, world: Kernel) -> None:
         store, everyone = world.store, world.operating()
         reachable = [node for node in everyone if not self.registrations.is_cut_off(world, node)]
-        self._exempts = len(reachable) < len(everyone)
+        excluded = self.registrations.must_not_operate(world.agenda.now_s)
+        self._exempts = len(reachable) < len(everyone) or excluded != self.registrations.excluded
         unreported = _unreported_starts(world)
         reported = [node for node in reachable if node.start[0] not in unreported]
         record = store.verified_record
-        check_moment(record, everyone, reachable, reported, self.registrations.excluded)
+        check_moment(record, everyone, reachable, reported, excluded)
         # A single server that forgets acknowledged writes forgets shared data, too. A replica does
         # not: a data version counts only once the replica has all that was converted (R18).
         lasting = store.with_replica or not (self.store_lost or self.partitions_lost)
@@ -250,6 +251,7 @@ class Checker:
         if serves_data and (tested := self.documents.observe(world.data_stores, request, reply)):
             self.coverage.note(tested)
         self.registrations.observe(served, world.store)
+        self.registrations.excuse_lost_renewal(world, served)
         self.coverage.note_refusal(request, reply)
         match request, reply:
             case requests.Commit(), Done():

@@ -18,7 +18,7 @@ from peerupgrade.lab.invariants import OperatingNode
 from peerupgrade.lab.sim.machines.kernel import Kernel
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.observed import StoreServed
-from peerupgrade.lab.sim.redis_servers import SimStore
+from peerupgrade.lab.sim.redis_servers import REPLICA_LAG_S, SimStore
 
 _INFORMED_S = (
     3.0  # a node that was cut off learns within this time what it missed, time-outs included
@@ -37,6 +37,8 @@ class Registrations:
         excluded: The identifying token and the incarnation of every process that was removed from
             the cluster by force.
         lost_exclusions: Those of them whose exclusion the store has lost.
+        renewed: Those of them whose lease had in fact been renewed, with the time by which that
+            lease has ended.
         losses: How often the store has lost writes.
         forgotten: The registrations that the store has lost or replaced, each with the value of
             `losses` when that happened.
@@ -51,6 +53,7 @@ class Registrations:
     members: dict[str, int] = field(default_factory=dict)
     excluded: set[tuple[str, int]] = field(default_factory=set)
     lost_exclusions: set[tuple[str, int]] = field(default_factory=set)
+    renewed: dict[tuple[str, int], float] = field(default_factory=dict)
     left: set[tuple[str, int]] = field(default_factory=set)
     losses: int = 0
     forgotten: dict[tuple[str, int], int] = field(default_factory=dict)
@@ -110,6 +113,26 @@ class Registrations:
                     self.excluded.add((tombstone.token, tombstone.incarnation))
             case _:
                 pass
+
+    def excuse_lost_renewal(self, world: Kernel, served: StoreServed) -> None:
+        """Let an excluded member serve until its lease ends, if the store has lost its renewal.
+
+        An anonymous store notices such a loss only when a witness reaches it, and until then takes
+        the lease for ended. An old primary may go on renewing it for a moment.
+        """
+        store, request = served.store, served.request
+        if not (store.is_anonymous and isinstance(request, Exclude)) or request.confirm_stopped:
+            return
+        tombstone = store.state.excluded.get(request.id)
+        machines = [machine for machine in world.machines.values() if machine.name == request.id]
+        witnessed = [receipt for machine in machines for receipt in machine.witnessed]
+        if tombstone is not None and any(map(store.ledger.has_lost, witnessed)):
+            until_s = world.agenda.now_s + REPLICA_LAG_S + world.config.lease_s
+            self.renewed.setdefault((tombstone.token, tombstone.incarnation), until_s)
+
+    def must_not_operate(self, now_s: float) -> set[tuple[str, int]]:
+        """Return the excluded processes, without those that may still trust a renewed lease."""
+        return {start for start in self.excluded if now_s >= self.renewed.get(start, 0.0)}
 
     def _joined_anew(self, token: str, incarnation: int) -> None:
         """Accept a new start that has got the registration of an excluded one.
