@@ -8,7 +8,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, Slot
 from peerupgrade.core.model.rollout import Turn, TurnState, TurnStep
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.core.reasons.rollout_reasons import unhealthy_after, unhealthy_before
+from peerupgrade.core.reasons.rollout_reasons import step_manual, unhealthy_after, unhealthy_before
 from peerupgrade.core.rollout.order import next_members, should_hand_over
 from peerupgrade.core.rollout.progress import rollout_view
 from peerupgrade.core.rollout.slots import slot_request
@@ -271,6 +271,12 @@ def test_blockers_show_the_current_step(work, code):
     away = member("a", membership=MembershipState.AWAY, turn_progress=work)
     shown = view(away, member("b"), slots=["a"], rollout=rollout(turn()))
     assert codes(shown) == [("rollout", ""), (code, "a")]
+
+
+def test_only_an_agent_is_to_be_sent_sighup_after_an_installation_by_hand():
+    """The signal ends a program that embeds its node, and the store cannot tell the two apart."""
+    waits = step_manual(member("a"), at(state=TurnState.WAITING))
+    assert "start its program again; if a is an agent, then send it SIGHUP;" in waits.action
 
 
 @pytest.mark.parametrize("upgraded", [False, True])

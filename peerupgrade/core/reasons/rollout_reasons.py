@@ -363,11 +363,14 @@ def silent(step: Blocker, name: str) -> Blocker:
     return replace(step, action=action, is_overdue=True)
 
 
-@reason("Do it, then send SIGHUP to the agent.", Trait.STOPPED_STEP)
+@reason("Do it. If the node is an agent, then send it SIGHUP.", Trait.STOPPED_STEP)
 def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade waits for an operator to install or restart by hand."""
     name, what = member.id, f"it has {progress.before}, and {progress.version} is to be installed"
-    do = f"install {progress.version} on {name}, start its program again and send its agent SIGHUP"
+    do = (
+        f"install {progress.version} on {name} and start its program again;"
+        f" if {name} is an agent, then send it SIGHUP"
+    )
     if progress.kind.keeps_version:
         what = "its program is to be restarted"
         do = f"restart the program of {name}, and then its agent, if it has one"
