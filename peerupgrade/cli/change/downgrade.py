@@ -74,8 +74,8 @@ async def start(
 
     The command is refused if `downgrade plan` finds an obstacle. The installed software does not
     change; to replace that too, use `peerupgrade rollback`. Afterwards the acting version is held
-    back, because it would otherwise rise again. Install older software, or let the version rise
-    with `peerupgrade release`.
+    back, because it would otherwise rise again. The hold stays, even if you install older
+    software, until you end it with `peerupgrade release`.
 
     With --wait the exit code is 0 once every node operates at the version, and 5 if
     the master refused it; `peerupgrade history` shows the reason.

@@ -57,6 +57,9 @@ async def rollback(
     same care and the same options as in an upgrade, also during a freeze. `peerupgrade upgrade
     pause`, `skip`, `retry`, `abort` and `status` control it.
 
+    A node without an install step is drained, and serves again only once you have installed the
+    version on it. If another tool deploys your nodes, use `peerupgrade downgrade start` instead.
+
     The exit code is 5 if something forbids it. With --wait it is 0 once the nodes have the version,
     and 5 if the rollout pauses, is aborted or outlasts --timeout.
 
