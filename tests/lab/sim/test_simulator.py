@@ -148,6 +148,10 @@ def test_an_anonymous_store_can_exclude_a_member_that_has_renewed_its_lease_at_a
     assert run_seed(97000209).problem == ""
 
 
+def test_a_move_of_shared_data_stays_finished_when_the_store_loses_its_end():
+    assert run_seed(97001429).problem == ""
+
+
 def test_operators_wait_for_the_rollback_of_a_single_node():
     assert run_seed(62901806).problem == ""
 

@@ -167,7 +167,7 @@ class Kernel(ABC):
         record = self.store.state.record
         if record is not None and record.acting is not None:  # a new cluster may give way
             # What the store has lost, the nodes still know.
-            known = record.layouts[0].number >= self.layouts[0].number
+            known = _progress(record.layouts) >= _progress(self.layouts)
             if known or record.generation != self.generation:
                 self.generation, self.layouts = record.generation, record.layouts
         return [
@@ -449,6 +449,11 @@ def _is_answer(event: inputs.Input) -> bool:
             return event.reply.view.verified
         case _:
             return False
+
+
+def _progress(layouts: Sequence[Layout]) -> tuple[int, bool]:
+    """Order assignments of shared data by their age: a finished move comes after its beginning."""
+    return layouts[0].number, len(layouts) == 1
 
 
 def _failure(effect: effects.Effect) -> inputs.Input:
