@@ -101,6 +101,18 @@ def test_a_member_that_has_just_returned_to_service_is_no_alarm():
     assert (late.is_urgent, late.may_be_gone) == (True, True)
 
 
+def test_a_member_gets_a_moment_to_reach_a_store_that_has_restarted():
+    reconnecting = member("a", verification=0)
+    state = snapshot(
+        record(identity=""), reconnecting, quarantine_until_ms=500, unverified_since_ms=999_000
+    )
+    found = [one for one in all_blockers(state, 1_000_000) if one.code == "not_attached"]
+    (fresh,) = without_false_alarms(found, 1_000_000)
+    (late,) = without_false_alarms(found, 1_020_000)
+    assert (fresh.is_urgent, fresh.remedy) == (False, "wait a moment; if it lasts: start a again")
+    assert (late.is_urgent, late.may_be_gone) == (True, True)
+
+
 def test_no_raise_without_a_serving_member_to_convert_data():
     """Both would stand by for ever: they can read nothing older than what nobody would convert."""
     members = [

@@ -279,7 +279,10 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
     )
 
 
-@reason("Restart it, or exclude it.", Trait.MEMBER | Trait.UNRESPONSIVE)
+@reason(
+    "Wait; restart or exclude it if this lasts.",
+    Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
+)
 def not_attached(member: Member, since_ms: int) -> Blocker:
     """A member has not sent its saved state to a store that may have lost writes (R16)."""
     predicate = "has not reported its persisted state since the store changed"
