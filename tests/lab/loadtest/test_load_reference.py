@@ -4,11 +4,13 @@ import json
 import shutil
 from contextlib import ExitStack, closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
-from tests.lab.loadtest.running import load_test
+from peerupgrade.lab.loadtest.store import parent_directory
+from tests.lab.loadtest.running import load_test, with_code
 from tests.support.distance import distant_url
 from tests.support.hosts import ROUTER, Host, can_make_hosts
 from tests.support.waiting import wait_until
@@ -19,17 +21,24 @@ pytestmark = [
 ]
 
 AHEAD = "unshare --time --fork --monotonic {host} --boottime {host}"
-TRIP_MS, SLOW_MS = 100, 500
+TRIP_MS, SLOW_MS = 150, 500  # a tenth of three trips is twice the 20 ms that the nodes compute
+WITHOUT_DISK = "from peerupgrade.lab.loadtest import store; store._DISK = store._MEMORY"
 
 
 @pytest.mark.alone
 @pytest.mark.asyncio
 async def test_known_delays_are_reported_within_a_tenth_although_a_clock_is_off(tmp_path):
-    """A switch takes three round trips, and its confirmation another one."""
-    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
-        with distant_url(server.url, TRIP_MS / 1000) as url:
-            words = "--scenario steady,slow-nodes --nodes 6 --versions 2 --processes 1"
-            found = load_test(words, "--hosts", "3600,0", "--launcher", AHEAD, "--store", url)
+    """A switch takes three round trips, and its confirmation another one.
+
+    The store and the nodes save their state in memory, because the time of a disk is not known.
+    """
+    words = "--scenario steady,slow-nodes --nodes 6 --versions 2 --processes 1 --hosts 3600,0"
+    env = with_code(tmp_path, WITHOUT_DISK)
+    with TemporaryDirectory(dir=parent_directory(on_disk=False)) as memory:
+        async with EmbeddedServer(Path(memory) / "store", tcp=True) as server:
+            with distant_url(server.url, TRIP_MS / 1000) as url:
+                found = load_test(words, "--launcher", AHEAD, "--store", url, env=env)
+    assert found["conditions"]["state_in_memory"]
     steady, slow = found["scenarios"]
     callback, blocked = (measured["times_ms"]["switched"] for measured in slow["raises"])
     measured_and_known = [
