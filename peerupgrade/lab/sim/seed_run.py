@@ -16,6 +16,7 @@ from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.remedies import current_blockers, help_out
 from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
+from peerupgrade.lab.sim.unattended import Unattended
 from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
 from peerupgrade.testing.shrink import shortest_failure
@@ -24,7 +25,6 @@ HEAL_S = 60.0
 _ANONYMOUS_S = 20.0  # up to three raises wait for witnesses (R63)
 _ALONE_S = 8.0  # before operators help
 _HELP_EVERY_S = 4.0
-_DEPLOYS_EVERY = 3  # seeds; the seed after each of these has a story of peers instead
 
 
 @dataclass(slots=True)
@@ -94,19 +94,17 @@ def run_seed(
     deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
     series = Series(child(seed, "series"), checker.coverage, tracing=tracing)
     peers = PeerStory(child(seed, "peers"), checker.coverage, tracing=tracing)
+    unattended = Unattended(child(seed, "unattended"), checker.coverage, tracing=tracing)
+    stories = (release, deploys, series, peers, unattended)
     outcome = SeedResult(seed)
     try:
         director.play()
         outcome.problem = _converge(world)
         way_back.check(config, child(seed, "way back"))
-        if not outcome.problem:
-            release.play()
-        if not outcome.problem and seed % _DEPLOYS_EVERY == 0:
-            deploys.play()
-        if not outcome.problem:
-            series.play()
-        if not outcome.problem and seed % _DEPLOYS_EVERY == 1:
-            peers.play()
+        skipped = ((peers,), (deploys,), (deploys, peers))[seed % 3]  # each has every third seed
+        for story in () if outcome.problem else stories:
+            if story not in skipped:
+                story.play()
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
@@ -116,7 +114,7 @@ def run_seed(
     outcome.raises = checker.raises
     outcome.fired, outcome.sprung = director.fired, world.sprung
     outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
-    for played in (world, release.world, deploys.world, series.world, peers.world):
+    for played in (world, *(story.world for story in stories)):
         outcome.trace += played.trace
         outcome.story += played.story
     states = [store.state for store in (world.store, *world.partitions)]

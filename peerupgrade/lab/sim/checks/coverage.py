@@ -189,6 +189,10 @@ INVARIANTS: Mapping[str, str] = {
     "S61 a master job runs": (
         "No node runs a master job although one could, or the job keeps a rollout from ending."
     ),
+    "S62 the store keeps no program down": (
+        "With a dead host and no operator, a program stays down although it would serve without the"
+        " store, another host serves with its release, or it was only restarted."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.
