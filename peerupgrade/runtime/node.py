@@ -405,7 +405,7 @@ class Node(OldNode):
         Raises:
             RefusedError: The cluster does not admit the node; the hint says what to change.
             UnavailableError: The store was unreachable for `start_timeout_s`, or has restarted and
-                waits for a member that does not answer.
+                needs a member that does not answer to judge this node's release.
             ConfigError: The store rejects the credentials.
         """
         if not self._declared.mode.must_wait(self._process):

@@ -121,7 +121,11 @@ _CHANGES = {
     "_stopped": [("R70 note", "kept[#kept + 1] = newer", "")],
     "admit": [
         ("R33 health", "keeps and «request.health == ''»", "true"),
-        ("R16c", _UNVERIFIED),
+        ("R16c", "(«record.identity == identity» or joins_unverified())", "true"),
+        ("R74 asked", "request.verification == own._quarantine_until_ms", "true"),
+        ("R74 process", "own._unverified_identity == identity", "true"),
+        ("R74 attached", "«known.token == request.token» and standby_rule()", "true"),
+        ("R74 fits", "standby_rule() == ''", "true"),
         ("R35", "if «not reverted»"),
         ("R36 level", "level_rule(request, record) ~= ''"),
         ("name", "known and not proven and not has_freed_name(known)"),

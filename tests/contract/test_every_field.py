@@ -35,6 +35,7 @@ from tests.contract.stage import (
     V3,
     acting,
     admit,
+    attach,
     clock_ms,
     commit,
     forget,
@@ -141,6 +142,15 @@ async def empty_store(stage, kind):
 async def restart(_, kind):
     fitting = {"installed": V1, "lowest": V1, "scheme": PEP440.text, "lowest_level": 0}
     return [full(kind, id="a", earlier_tokens=("a1",), generation="g", **fitting)]
+
+
+@example(r.Admit)
+async def unverified_store(stage, kind):
+    await stage.change_identity()
+    await stage.call(attach(stage))
+    await stage.let_time_pass()
+    (request,) = await restart(stage, kind)
+    return [replace(request, token="a1", number=next(numbers), verification=1)]
 
 
 @example(r.Report)

@@ -112,7 +112,8 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     them (R4).
     """
     state, record = tx.state, tx.state.record
-    if record is None or record.identity != tx.identity:  # mutant: R16c
+    # mutant: R16c
+    if record is None or not (record.identity == tx.identity or _joins_unverified(tx, request)):
         return Unverified(tx.view)
     if request.generation not in ("", record.generation):
         return Refused(Rule.OTHER_GENERATION, tx.view)
@@ -150,6 +151,19 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     tx.keep_scheme(request.scheme)
     member = _admitted_member(tx, request, known, entry.membership)
     return _register(tx, holder, member, entry.rule)
+
+
+def _joins_unverified(tx: Transaction, request: Admit) -> bool:
+    """True if a node that has attached asks to serve before the verification ends, and fits (R74).
+
+    A node that does not fit is not refused, because the store may have lost a downgrade.
+    """
+    record, known = tx.state.record, tx.state.members.get(request.id)
+    if record is None or known is None or known.token != request.token:
+        return False
+    entry = decide_admission(record, request.installed, request.lowest, is_member=True)
+    fits = not entry.rule and are_compatible(request.scheme, record.scheme)
+    return fits and request.verification == tx.view.verification != 0
 
 
 def _never_operated(request: Admit, known: Member | None) -> bool:
@@ -224,6 +238,7 @@ def _admitted_member(
         health=health,
         preparation=known.preparation if keeps_state and known else None,
         number=request.number,
+        verification=tx.view.verification,
         lease_ms=request.lease_ms,
         check_in_ms=request.check_in_ms,
         lease_until_ms=tx.now_ms + request.lease_ms if request.lease_ms else 0,
@@ -337,7 +352,8 @@ def leave(tx: Transaction, request: Leave) -> Reply:
             tx.state.failed_member = Crash(
                 known.id, known.installed, known.joined_at_ms, tx.now_ms, tx.now_ms
             )
-    note = StoppedNode(known.id, known.installed, tx.now_ms, known.is_upgraded_in_place)
+    serves = known.membership is MembershipState.SERVING
+    note = StoppedNode(known.id, known.installed, tx.now_ms, known.is_upgraded_in_place, serves)
     stopped = note if request.is_expected_back else None
     if request.linger_ms:
         lingering = replace(

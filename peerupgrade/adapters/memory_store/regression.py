@@ -45,7 +45,7 @@ def attach(tx: Transaction, request: Attach) -> Reply:
     else:
         if record.identity == tx.identity:
             if persisted is None or not is_ahead(persisted, record):
-                return Attached(request.member.incarnation, tx.view)  # nothing was lost
+                return Attached(request.member.incarnation, tx.view, tx.now_ms)  # nothing was lost
             if _would_leave_members_behind(tx, record, persisted):
                 return Refused(Rule.LEFT_BEHIND, tx.view)
         _mark_unverified(tx, record, request)
@@ -56,7 +56,7 @@ def attach(tx: Transaction, request: Attach) -> Reply:
             _merge_record(tx, persisted, request.member.id)
     attached = _attached_member(tx, _with_agreed_versions(tx, request), known)
     tx.replace_member(known, attached)
-    return Attached(attached.incarnation, tx.view)
+    return Attached(attached.incarnation, tx.view, tx.now_ms)
 
 
 def _scheme_may_fit(request: Attach, cluster: ClusterRecord) -> bool:

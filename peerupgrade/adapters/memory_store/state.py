@@ -501,8 +501,8 @@ class Transaction:
     def begin_quarantine(self, quarantine_ms: int) -> None:
         """Note that the store may have lost writes, and give the members time to restore its state.
 
-        No node is admitted and no version rises until a master has confirmed that the members have
-        checked the store (R16).
+        No version rises until a master has confirmed that the members have checked the store (R16).
+        Only some nodes are admitted meanwhile (R74).
         """
         state = self.state
         assert state.record is not None

@@ -489,7 +489,7 @@ def _read_reply(raw: Sequence[Any], view: View) -> Reply:
             state = MembershipState(member_state)
             return Admitted(int(incarnation), state, rule, int(acknowledged), view)
         case "attached":
-            return Attached(int(rest[0]), view)
+            return Attached(int(rest[0]), view, int(rest[1]))
         case "claimed":
             assert view.record is not None
             return Claimed(view.record.epoch, view)

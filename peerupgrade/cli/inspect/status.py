@@ -226,10 +226,7 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     elif cluster.note:
         yield "store", plain(cluster.note)
     if cluster.verified is False:
-        yield (
-            "store",
-            "changed and not verified yet: the acting version does not rise, nodes cannot join",
-        )
+        yield "store", "changed and not verified yet: the acting version does not rise"
     trying = ", on probation" if cluster.provisional else ""
     raising = f", raising to {plain(cluster.raising_to)}{trying}" if cluster.raising_to else ""
     yield "acting", f"{plain(cluster.acting)}{raising}"

@@ -35,8 +35,8 @@ def waiting_text(node: NodeCore, now: float, cluster: str) -> str:
     if not view.verified:
         return (
             "Waiting until the store can be trusted, because it is new or has restarted. That takes"
-            " a few seconds (quarantine_s), and every earlier member must run. Start those that are"
-            " down, or exclude them if they are gone for good."
+            " a few seconds (quarantine_s). If an earlier member is down, this node joins only with"
+            " a release that is in use. Otherwise start that member, or exclude it if it is gone."
         )
     lacks_quorum = status.quorum_lost_s > _ELECTION_S
     if view.record is not None and view.record.acting is None and not lacks_quorum:

@@ -25,6 +25,7 @@ from math import inf
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, MembershipState
@@ -96,7 +97,11 @@ def judge(snapshot: Snapshot, evidence: Evidence = NO_EVIDENCE, called_ms: int =
     an old snapshot would otherwise accuse everyone. `called_ms` is the time of the caller's last
     roll call, or 0; a member that has not checked in since then is suspected.
     """
-    asks_store = evidence.store_works and snapshot.verified
+    # Once a verification has begun, members check in by sending their saved state again.
+    is_verifying = snapshot.record is not None and not snapshot.record.identity
+    asks_store = evidence.store_works and (snapshot.verified or is_verifying)  # mutant: R55 verify
+    if snapshot.unverified_since_ms > evidence.store_since_ms:
+        evidence = replace(evidence, store_since_ms=snapshot.unverified_since_ms)
     late = groups.names_where(snapshot, _is_late, snapshot.now_ms, called_ms)
     verdicts = {}
     for name in sorted(late.union(evidence.lost_at_ms)):

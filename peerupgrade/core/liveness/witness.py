@@ -47,9 +47,8 @@ class Witness:
         config, view = membership.config, membership.view
         should_check_in = membership.registered or membership.state is NodeState.STARTING
         is_late = now > membership.checked_in_s + config.check_in_s + ANSWER_MS / 1000
-        has_failed = membership.store_failed_s is not None or (
-            view is not None and not view.verified
-        )
+        has_changed = view is not None and not view.takes_check_ins
+        has_failed = membership.store_failed_s is not None or has_changed
         if has_failed or (config.joins and config.check_in_s and should_check_in and is_late):
             self.store_failed(now)
 

@@ -175,13 +175,15 @@ class Follower:
             state = replace(state, oldest_release=min(earlier, installed))
         return replace(state, incarnation=incarnation, admitted_token=token, store=own.config.store)
 
-    def with_record(self, state: PersistedState, record: ClusterRecord) -> PersistedState:
+    def with_record(
+        self, state: PersistedState, record: ClusterRecord, *, has_admitted: bool = False
+    ) -> PersistedState:
         """Return the node's state to save, with `record` as its cluster record if that is allowed.
 
         The state is returned unchanged unless the node serves and the record is newer. The record
         must also come from a store that has not been checked for lost writes since it last
-        confirmed the node's membership. It must not lower the acting version, except by a downgrade
-        (R10).
+        confirmed the node's membership, unless the store `has_admitted` the node with it (R74). It
+        must not lower the acting version, except by a downgrade (R10).
         """
         own = self._own
         if (
@@ -191,7 +193,8 @@ class Follower:
             return state
         # A record from before the store's last verification may be one that the store has lost
         # (R24).
-        if not record.identity or record.verification != own.registration.confirmed:  # mutant: R24
+        is_current = record.identity and record.verification == own.registration.confirmed
+        if not (is_current or has_admitted):  # mutant: R24
             return state
         known = state.record
         if known is not None:

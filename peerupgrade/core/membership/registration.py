@@ -6,13 +6,14 @@ disk to a store that may have lost writes.
 
     no record in the store         init, or attach with the persisted record
     another or outdated record     attach
-    not admitted                   admit
+    not admitted                   admit; in an unverified store, only as `unverified` allows
     outdated or unconfirmed state  report
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -28,9 +29,18 @@ from peerupgrade.core.membership.reports import (
     make_report,
 )
 from peerupgrade.core.membership.switching import OperatingState
+from peerupgrade.core.membership.unverified import patience_s
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.replies import Admitted, View
-from peerupgrade.core.messages.requests import Admit, Attach, Init, Leave, Report, Request
+from peerupgrade.core.messages.replies import Admitted, Attached, View
+from peerupgrade.core.messages.requests import (
+    Admit,
+    Attach,
+    Init,
+    Leave,
+    ReadSnapshot,
+    Report,
+    Request,
+)
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
@@ -45,6 +55,7 @@ from peerupgrade.core.model.versions import Version
 
 RecordMark: TypeAlias = tuple[str, int, int, str]
 NO_MARK: RecordMark = ("", -1, -1, "")
+_ASK_AGAIN_S = 2.0
 _NOTHING_REPORTED = Reported(MembershipState.STANDBY)
 
 
@@ -76,6 +87,12 @@ class NodeFacts(Struct, frozen=True):
     now_s: float
     process: ProcessReport = NOTHING_SEEN
 
+    @property
+    def serves_without_store(self) -> bool:
+        """True if the program would start with its release even if the store were down."""
+        config = self.config
+        return config.ephemeral or (not config.lease_s and self.saved.confirmed == config.installed)
+
 
 class Wait(Struct, frozen=True):
     """A result that means: the node has no request for the store now, but should check later."""
@@ -99,6 +116,8 @@ class Registration:
         admit_again: Whether the node must be admitted again, for example with other versions.
         has_gone_away: Whether the node was set away after it sent its latest request.
         attached_in: The id of the last verification for which this node sent its saved state.
+        asks_at_s: When the node next tries to join the store before that verification ends (R74).
+        is_release_in_use: Whether the node has just seen that it may do so.
         confirmed: The id of the latest verification when the store confirmed this registration; -1
             if it has not. The node reports again if the cluster record has another id.
         refused_at: Identifies the cluster record that the store had when it refused a request. The
@@ -115,6 +134,8 @@ class Registration:
     admit_again: bool = False
     has_gone_away: bool = False
     attached_in: int = 0
+    asks_at_s: float = inf
+    is_release_in_use: bool = False
     confirmed: int = -1
     refused_at: RecordMark = NO_MARK
     reported: Reported = _NOTHING_REPORTED
@@ -166,7 +187,7 @@ class Registration:
         is_new = not self.registered or reply.incarnation != incarnation
         was_serving = self.member_state is MembershipState.SERVING
         serves = reply.membership is MembershipState.SERVING
-        self.registered, self.confirmed = True, record.verification
+        self.registered, self.confirmed = True, reply.view.verification or record.verification
         is_away = in_upgrade or self.has_gone_away
         self.member_state = MembershipState.AWAY if is_away else reply.membership  # mutant: R26v
         self.admit_again = _is_outdated(request, config) and not self.has_gone_away
@@ -185,12 +206,17 @@ class Registration:
         )
         return is_new
 
-    def attached(self, member: Member, view: View) -> bool:
+    def attached(self, member: Member, reply: Attached, facts: NodeFacts) -> bool:
         """Note that the store has answered the upload of the state on this node's disk.
 
         The result is True if the upload has registered the node, and False if the store was already
         trusted again and did not need the upload.
         """
+        view = reply.view
+        if view.verification != self.attached_in:
+            left_s = (view.verification - reply.now_ms) / 1000  # its id is the quarantine's end
+            wait_s = patience_s(left_s, serves_without_store=facts.serves_without_store)
+            self.asks_at_s, self.is_release_in_use = facts.now_s + wait_s, False
         self.attached_in = self.confirmed = view.verification
         if view.verified:
             self.confirmed = -1  # the next report or admission confirms the registration
@@ -248,16 +274,15 @@ class Registration:
         if foreign or not view.verified or (saved and is_ahead(saved, record)):
             if saved is None and record.acting is None:
                 return _init(facts.config, rng)
-            return Wait() if self._has_attached(view) else self._attach(facts, number)
+            if not self._has_attached(view):
+                return self._attach(facts, number)
+            return self._join_unverified(facts, view, number) or Wait()  # mutant: R74
         admitted = self.registered and not self.admit_again
         if not admitted or self.member_state is MembershipState.STANDBY:
             if record_mark(view) != self.refused_at:
                 if not self.registered:
                     self.renew = False  # an admission confirms as much as a report
-                request = make_admission(
-                    facts.config, facts.saved, number, facts.health, facts.process
-                )
-                return replace(request, is_upgraded_in_place=_has_had_older(facts, record))
+                return _admit(facts, record, number)
             return self._report(facts, record, number) if admitted else None
         return self._report(facts, record, number)
 
@@ -293,6 +318,25 @@ class Registration:
         attached = self.attached_in == view.verification != 0
         lost = view.verified  # the store claims to be complete, but knows less than this node
         return (attached and not lost and not self.renew) or record_mark(view) == self.refused_at
+
+    def _join_unverified(
+        self, facts: NodeFacts, view: View, number: int
+    ) -> Admit | ReadSnapshot | None:
+        """Return the next request of a node that has waited long enough for a verification."""
+        progress = facts.saved.turn_progress
+        is_out = self.member_state is MembershipState.STANDBY or self.admit_again
+        if not is_out or facts.operating or (progress is not None and progress.is_out_of_service):
+            return None
+        if not self.registered or not self.attached_in == view.verification != 0:
+            return None
+        if not self.is_release_in_use:
+            if facts.now_s < self.asks_at_s:  # mutant: R74 early
+                return None
+            self.asks_at_s = facts.now_s + _ASK_AGAIN_S
+            if not facts.serves_without_store:  # mutant: R74 any, R74 own
+                return ReadSnapshot()
+        self.is_release_in_use = False
+        return replace(_admit(facts, view.record, number), verification=view.verification)
 
     def _attach(self, facts: NodeFacts, number: int) -> Attach:
         self.renew = False
@@ -362,6 +406,11 @@ class Registration:
                 failure="",
             )
         return due
+
+
+def _admit(facts: NodeFacts, record: ClusterRecord | None, number: int) -> Admit:
+    request = make_admission(facts.config, facts.saved, number, facts.health, facts.process)
+    return replace(request, is_upgraded_in_place=_has_had_older(facts, record))
 
 
 def _has_had_older(facts: NodeFacts, record: ClusterRecord | None) -> bool:

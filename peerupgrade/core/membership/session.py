@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.switching import reason_to_stop
+from peerupgrade.core.membership.unverified import is_release_in_use
 from peerupgrade.core.messages.effects import Effect, Emit, Stopped, Timer
 from peerupgrade.core.messages.inputs import CallbacksChanged, DetailsChanged, InstalledChanged
 from peerupgrade.core.messages.replies import (
@@ -29,13 +30,14 @@ from peerupgrade.core.messages.replies import (
     NotMember,
     Refused,
     Reply,
+    SnapshotRead,
     Unverified,
     View,
 )
 from peerupgrade.core.messages.requests import Admit, Attach, Leave, Report, Request
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
+from peerupgrade.core.model.record import ClusterRecord, has_formed, is_newer, is_same_and_newer
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.schemes import are_compatible
 from peerupgrade.core.model.versions import Version, same_text
@@ -336,6 +338,8 @@ class Session:
                 | Conflict()
             ):
                 own.view, own.calls.must_read, own.learned_by_gossip = (reply.view, False, False)
+            case SnapshotRead(seen) if seen.quarantine_until_ms == own.registration.attached_in:
+                own.registration.is_release_in_use = is_release_in_use(seen, own.config)
             case _:
                 pass
         if own.config.is_worker and own.view is not None and not own.view.verified:
@@ -345,12 +349,16 @@ class Session:
         """Suspend the node if the cluster has finished an upgrade to a newer version without it.
 
         That happens if the store has lost the node's registration, and the node was cut off for too
-        long to register again (R17).
+        long to register again (R17). It also happens if the node has joined an unverified store,
+        and a member that returns later brings a raise past its release (R74).
         """
         own = self._own
         record = own.view.record if own.view else None
         operating = own.operating
-        if record is None or record.data is None or operating is None or record.data <= operating:
+        if not has_formed(record) or operating is None:
+            return []
+        is_passed = not record.identity and record.acting > own.config.installed  # mutant: R74 late
+        if record.data <= operating and not is_passed:
             return []
         if (  # mutant: R17d
             own.persisted_state.record is not None
@@ -358,7 +366,7 @@ class Session:
         ):
             return []  # the store has lost a downgrade, which this node restores
         own.registration.end()
-        reason = f"the cluster settled at {record.data} without it"
+        reason = f"the cluster settled at {record.acting if is_passed else record.data} without it"
         return own.suspend(NodeState.SUSPENDED, reason)
 
     def _store_failed(self, now: float, failed: Failed) -> list[Effect]:
@@ -405,6 +413,9 @@ class Session:
         effects = [] if serves else self._enter_standby(reply.rule, record)
         if own.member_state is MembershipState.AWAY:
             effects = own.suspend(NodeState.AWAY, DRAINED if in_upgrade else own.reason)
+        if not reply.view.verified:
+            state = self.follower.with_record(disk.newest, record, has_admitted=True)
+            return [*effects, _admission_event(reply, request.installed), *disk.save(state)]
         if not is_new:
             return effects
         if own.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program
@@ -434,7 +445,7 @@ class Session:
         member, disk = request.member, own.disk
         if not reply.view.verified and member.token != disk.newest.token:
             return disk.adopt_token(member.token)
-        if not own.registration.attached(member, reply.view):
+        if not own.registration.attached(member, reply, own.facts):
             return []
         own.lease.renew(asked_s)
         attached = Emit(
@@ -531,5 +542,7 @@ def _admission_event(reply: Admitted, installed: Version) -> Emit:
     sentence = f"This node has joined the cluster with release {installed}."
     if reply.membership is MembershipState.STANDBY and reply.rule:
         sentence += f" It cannot serve yet, because {rule_text(reply.rule)}."
+    if not reply.view.verified:
+        sentence += " Upgrades wait until the store is verified; see `peerupgrade why`."
     detail = f"incarnation {reply.incarnation}, {reply.membership}"
     return Emit(EventName.ADMITTED, detail, sentence)

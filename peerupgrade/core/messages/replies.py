@@ -36,6 +36,11 @@ class View(Struct, frozen=True):
         """
         return self.record is not None and self.record.identity == self.identity
 
+    @property
+    def takes_check_ins(self) -> bool:
+        """False from a restart of the store until the first member has noticed it."""
+        return self.verified or self.verification != 0
+
 
 class SnapshotRead(Struct, frozen=True):
     """The store's reply with the whole state of the cluster."""
@@ -78,11 +83,12 @@ class Attached(Struct, frozen=True):
     """The reply that the store has merged the state that a node had saved on its disk.
 
     Nodes send that state when the store may have lost writes. The master declares the store
-    trustworthy again once all members have had time to do so.
+    trustworthy again once all members have had time to do so. `now_ms` is the store's clock.
     """
 
     incarnation: int
     view: View
+    now_ms: int = 0
 
 
 class Done(Struct, frozen=True):

@@ -120,6 +120,7 @@ class Admit(Profile, frozen=True):
     listed: Version | None = None  # as for `Member`
     process: ProcessReport = NOTHING_SEEN
     is_upgraded_in_place: bool = False  # whether its disk shows that; see `Member`
+    verification: int = 0  # the id of a verification whose end the node need not wait for (R74)
 
 
 class Report(Struct, frozen=True):

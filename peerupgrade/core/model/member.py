@@ -234,6 +234,7 @@ class StoppedNode(Struct, frozen=True):
     installed: Version
     at_ms: int
     is_upgraded_in_place: bool = False
+    was_serving: Annotated[bool, levels.ANY] = False  # so its release was in use until then (R74)
 
     @property
     def expected_until_ms(self) -> int:

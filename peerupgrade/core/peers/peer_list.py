@@ -172,22 +172,23 @@ class PeerList:
         request, self._pending = self._pending, None
         self.has_read, self._replied_s = True, now
         self._has_failed = not isinstance(reply, SnapshotRead | CheckInsRead)
-        is_first, is_verified = self._snapshot is None, False
+        is_first = self._snapshot is None
         if isinstance(reply, SnapshotRead):
-            snapshot, is_verified = reply.snapshot, reply.snapshot.verified
+            snapshot = reply.snapshot
             self._offset_ms = snapshot.now_ms - round(now * 1000)
             self._known.put_all(snapshot, self._snapshot)
             self._snapshot, self._revision = snapshot, snapshot.members_revision
             self._apply(self._received)
         elif isinstance(reply, CheckInsRead):
-            self._offset_ms, is_verified = reply.now_ms - round(now * 1000), reply.view.verified
+            self._offset_ms = reply.now_ms - round(now * 1000)
             self._known.put_check_ins(reply.checked_in_ms, reply.now_ms)
         else:
             self._is_stale = True
         self._received = []
         if self._snapshot is None:
             return
-        evidence = replace(self._evidence(now), store_works=is_verified)
+        has_changed = isinstance(reply, CheckInsRead) and not reply.view.takes_check_ins
+        evidence = replace(self._evidence(now), store_works=not (self._has_failed or has_changed))
         # A member that has long been silent gets no benefit of the doubt, although this node's
         # store connection and its gossip may both be too young to have given it up.
         if is_first:

@@ -78,8 +78,8 @@ class NodeConditions:
 
         Args:
             timeout_s: How long to wait for the store's first response, or None for no limit. The
-                limit also applies if the store has restarted, and will admit no node until an
-                operator acts, and if no master can be elected.
+                limit also applies if the store has restarted, and will not admit this node
+                until an operator acts, and if no master can be elected.
             patient: Whether to keep waiting while the installed version is older than the acting
                 version.
 
@@ -179,6 +179,8 @@ class NodeConditions:
                 raise failed
             is_starting = membership.state is NodeState.STARTING and not patient
             snapshot = await self._snapshot() if is_starting else None
+            if membership.may_operate:  # it has joined, and its callbacks are running
+                continue
             config = membership.config
             if snapshot and (stuck := stuck_verification(snapshot, config, self._cluster)):
                 raise stuck

@@ -18,19 +18,19 @@ from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.settings import Settings
 
+_JOINS_MS = 3000  # a node whose release is in use has joined so soon after the quarantine
+
 
 def stuck_verification(
     snapshot: Snapshot, config: NodeConfig, cluster: str
 ) -> UnavailableError | None:
-    """Return an error if a restarted store will admit no node until an operator acts, or None.
+    """Return an error if a restarted store will not admit a node until an operator acts, or None.
 
-    After a restart, the store admits nobody until each member has either checked it for lost
-    writes, or lost its lease. A dead member without a lease therefore blocks the store until an
-    operator starts or removes that member.
-
-    `config` is that of the node that waits to be admitted, for the error message.
+    After a restart, the store waits until each member has either checked it for lost writes, or
+    lost its lease. A dead member without a lease therefore keeps out the releases that are not in
+    use (R74). `config` is that of the node that waits to be admitted.
     """
-    if snapshot.now_ms < snapshot.quarantine_until_ms:
+    if snapshot.now_ms < snapshot.quarantine_until_ms + _JOINS_MS:
         return None
     blockers = verify_blockers(snapshot, snapshot.now_ms)
     stuck = [blocker for blocker in blockers if not snapshot.members[blocker.subject].lease_ms]
@@ -38,7 +38,8 @@ def stuck_verification(
         return None
     return UnavailableError(
         f"node {config.id!r} cannot join, because the store has restarted and is not verified:"
-        f" {'; '.join(blocker.evidence for blocker in stuck)}",
+        f" {'; '.join(blocker.evidence for blocker in stuck)}. No living member shows that"
+        f" release {config.installed} is still safe",
         hint=f"start {stuck[0].subject} again; or, if it is gone for good: peerupgrade exclude"
         f" {stuck[0].subject} --confirm-stopped --reason gone {_target(config, cluster)}",
     )

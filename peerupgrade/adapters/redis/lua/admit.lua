@@ -5,13 +5,37 @@
 -- versions do not fit is refused, too. An existing member is not: its versions are recorded (R31), and
 -- it is put on standby, where it counts for the acting version but does not serve (R25).
 local REFUSAL_MS = 600000 -- as in core/model/snapshot.py
-if not record or record.identity ~= identity then
+local found, known = member(request.id)
+
+local function standby_rule(reverted)
+  if record.acting == '' then
+    return 'forming'
+  elseif request.installed_key < record.acting_key then
+    return 'installed_below_acting'
+  elseif request.installed_key < record.floor_key and not reverted then
+    return 'installed_below_floor'
+  elseif request.lowest_key > record.acting_key then
+    return 'lowest_above_acting'
+  elseif request.lowest_key > record.data_key then
+    return 'lowest_above_data' -- it could not read the oldest data (R14)
+  elseif request.installed_key < (record.downgraded_from_key or '') then
+    return 'downgrade_unconfirmed' -- some members may still behave as the newer version (R13)
+  end
+  return ''
+end
+
+-- True if a node that has attached asks to serve before the verification ends, and fits (R74).
+local function joins_unverified()
+  local is_current = own._unverified_identity == identity and request.verification == own._quarantine_until_ms
+  return is_current and known and known.token == request.token and standby_rule() == '' and not other_scheme(record)
+end
+
+if not record or not (record.identity == identity or joins_unverified()) then
   return reply('unverified') -- the store may have lost writes (R16)
 end
 if request.generation ~= '' and request.generation ~= record.generation then
   return refused('other_generation')
 end
-local found, known = member(request.id)
 local proven = known and known.token == request.token
 for _, earlier in ipairs(cjson.decode(request.earlier_tokens)) do
   proven = proven or (known and known.token == earlier)
@@ -74,23 +98,6 @@ if excluded_start ~= '' and cjson.decode(excluded_start).token == request.token 
   return refused('excluded', nil, excluded_start)
 end
 
-local function standby_rule()
-  if record.acting == '' then
-    return 'forming'
-  elseif request.installed_key < record.acting_key then
-    return 'installed_below_acting'
-  elseif request.installed_key < record.floor_key and not reverted then
-    return 'installed_below_floor'
-  elseif request.lowest_key > record.acting_key then
-    return 'lowest_above_acting'
-  elseif request.lowest_key > record.data_key then
-    return 'lowest_above_data' -- it could not read the oldest data (R14)
-  elseif request.installed_key < (record.downgraded_from_key or '') then
-    return 'downgrade_unconfirmed' -- some members may still behave as the newer version (R13)
-  end
-  return ''
-end
-
 -- True if the store knows that the node's name has had an older release (R70).
 local function has_had_older()
   local before = known or stopped_node(request.id)
@@ -102,7 +109,7 @@ local function has_had_older()
     or (record.acting_key <= key and key < request.installed_key)
 end
 
-local rule = standby_rule()
+local rule = standby_rule(reverted)
 -- These rules stop applying by themselves, so even a new node waits on standby. As a member, the previous
 -- release makes the master withdraw a raise (R59).
 local waits = rule == 'forming' or rule == 'downgrade_unconfirmed'
@@ -170,7 +177,7 @@ local admitted = {
   checked_in_at_ms = '0',
   has_woken = has_woken and '1' or '',
   is_upgraded_in_place = has_had_older() and '1' or request.is_upgraded_in_place,
-  verification = '0',
+  verification = record.identity == identity and '0' or request.verification,
   joined_at_ms = again and known.joined_at_ms or text(now_ms),
   changed_at_ms = text(now_ms),
   health_since_ms = keeps and health_since(known, health) or text(now_ms),

@@ -176,7 +176,7 @@ elseif persisted and record.generation ~= persisted.generation then
 else
   if record.identity == identity then
     if not persisted or not ahead() then
-      return reply('attached', joining.incarnation) -- nothing was lost
+      return reply('attached', joining.incarnation, text(now_ms)) -- nothing was lost
     elseif left_behind() then
       return refused('left_behind')
     end
@@ -220,4 +220,4 @@ if known and known.is_upgraded_in_place == '1' then
   joining.is_upgraded_in_place = '1'
 end
 replace_member(known, joining)
-return reply('attached', joining.incarnation, brings and 'restored' or '')
+return reply('attached', joining.incarnation, text(now_ms), brings and 'restored' or '')

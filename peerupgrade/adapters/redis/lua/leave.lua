@@ -25,6 +25,7 @@ local stopped = request.is_expected_back == '1' and {
   installed = {key = known.installed_key, text = known.installed},
   at_ms = text(now_ms),
   is_upgraded_in_place = known.is_upgraded_in_place == '1',
+  was_serving = known.membership == 'serving',
 } or nil
 if request.linger_ms == '0' then
   remove_member(request.id, stopped)

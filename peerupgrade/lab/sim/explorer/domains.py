@@ -102,7 +102,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         MasterHeartbeat.members_revision, MemberChanged.members_revision,
     ),
     Domain.VERIFIED: (ClusterRecord.verification, Registration.confirmed),
-    Domain.VERIFICATION: (View.verification,),
+    Domain.VERIFICATION: (View.verification, Admit.verification),
     Domain.ATTACHED: (Member.verification, Registration.attached_in),
     Domain.DEADLINE: (Hold.until_ms, Member.lease_until_ms, LockState.until_ms),
     Domain.NAME: (
@@ -178,7 +178,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Membership.rng, Membership.timers, Membership.lease, Membership.reason, Membership.rule,
         Membership.refusal, Membership.store_failure, Membership.store_failed_s, Membership.now_s,
         Membership.state_since_s, Calls._number, Calls._retries, Registration.reported,
-        Registration.refused_at,
+        Registration.refused_at, Registration.asks_at_s, Attached.now_ms,
         Persistence.saved, Persistence.rng, Persistence.timers,
         OperatingState.attempt, OperatingState.failures, OperatingState.raised_revision,
         OperatingState.running, OperatingState.last,

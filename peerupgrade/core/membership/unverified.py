@@ -1,0 +1,58 @@
+"""Decides whether a node may join a store that is not verified (R74).
+
+Theory of operation: a store that may have lost writes waits for every member without a lease (R16),
+because that member may be the only one to know of a raise. If the member is dead, the wait lasts
+until an operator comes. The raise may wait that long, but programs must not. So once the members
+that run have had their time to report, a node joins if its release is safe whatever was lost:
+
+    it would serve without the store   See `serving`. The store's answer changes nothing about that.
+    a living member serves with it     That member has acknowledged every raise, lost or not. The
+                                       node may also be newer, if it supports all of its versions.
+    a member has just stopped with it  If the missing members had no newer release, they can know of
+                                       a raise only after an upgrade in place. Such a raise waits
+                                       five minutes for a stopped node (R70).
+
+The store still checks the release against the record that the living members have restored.
+"""
+
+from __future__ import annotations
+
+from peerupgrade.core.membership.config import NodeConfig
+from peerupgrade.core.model.member import Member, MembershipState, StoppedNode
+from peerupgrade.core.model.snapshot import Snapshot
+
+# In this time, a master verifies the store if it can, and the others read what a node has restored.
+_GRACE_S = 1.0
+_DOWN_S_MAX = 6.0  # the default quarantine and the grace
+
+
+def patience_s(quarantine_left_s: float, *, serves_without_store: bool) -> float:
+    """Return how long a node leaves the store to be verified before it tries to join anyway."""
+    wait_s = max(0.0, quarantine_left_s) + _GRACE_S
+    return min(wait_s, _DOWN_S_MAX) if serves_without_store else wait_s  # mutant: R74 long
+
+
+def is_release_in_use(snapshot: Snapshot, config: NodeConfig) -> bool:
+    """True if a living member, or one that has just stopped, shows that a release is safe."""
+    missing = []
+    for member in snapshot.members.values():
+        if member.membership is not MembershipState.SERVING:
+            continue
+        if member.verification != snapshot.quarantine_until_ms:  # mutant: R74 dead
+            missing.append(member)
+        # mutant: R74 older, R74 lowest, R74 living
+        elif member.installed <= config.installed and config.lowest <= member.lowest:
+            return True
+    stopped = (node for node in snapshot.stopped if node.installed <= config.installed)
+    return any(_was_never_passed(node, snapshot, missing) for node in stopped)  # mutant: R74 stop
+
+
+def _was_never_passed(node: StoppedNode, snapshot: Snapshot, missing: list[Member]) -> bool:
+    """True if none of the missing members can know of a raise past a stopped node."""
+    if not node.was_serving:  # mutant: R74 standby
+        return False
+    if node.at_ms >= snapshot.unverified_since_ms:  # no version has risen since then
+        return True
+    is_recent = snapshot.unverified_since_ms < node.expected_until_ms  # mutant: R74 recent
+    # mutant: R74 canary
+    return is_recent and all(member.installed <= node.installed for member in missing)

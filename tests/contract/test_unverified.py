@@ -1,0 +1,58 @@
+"""Admissions to a store that is not verified yet (R74), in every store."""
+
+import pytest
+
+from peerupgrade.core.messages.replies import Admitted, Attached, Done, Unverified
+from peerupgrade.core.messages.requests import Leave
+from peerupgrade.core.model.member import MembershipState
+from tests.contract.stage import V1, V2, V3, admit, attach, formed, told
+
+pytestmark = pytest.mark.asyncio
+
+
+async def verifying(stage):
+    """Begin a verification whose id is 1, in which "a" has attached."""
+    await formed(stage, V2, admit(installed=V2))
+    await stage.change_identity()
+    await told(stage, attach(stage), Attached)
+    await stage.let_time_pass()
+
+
+async def test_a_node_that_has_attached_joins_and_still_counts_as_attached(stage):
+    await verifying(stage)
+    reply = await told(stage, admit(installed=V2, verification=1), Admitted)
+    assert not reply.view.verified
+    assert reply.membership is MembershipState.SERVING
+    assert stage.state.members["a"].verification == 1
+
+
+@pytest.mark.parametrize(
+    "differs",
+    [
+        {"verification": 0},
+        {"verification": 2},
+        {"token": "a2", "earlier_tokens": ("a1",)},
+        {"node_id": "b"},
+        {"installed": V1},
+        {"installed": V3, "lowest": V3},
+        {"scheme": "semver"},
+    ],
+    ids="-".join,
+)
+async def test_any_other_node_waits_and_is_not_refused(stage, differs):
+    await verifying(stage)
+    await told(stage, admit(**{"installed": V2, "verification": 1} | differs), Unverified)
+
+
+async def test_a_second_restart_ends_the_permission(stage):
+    await verifying(stage)
+    await stage.change_identity()
+    await told(stage, admit(installed=V2, verification=1), Unverified)
+
+
+async def test_the_note_about_a_stopped_node_says_whether_it_served(stage):
+    await formed(stage, V1, admit(), admit("b", "b1"))
+    await told(stage, admit("b", "b1"), Admitted)  # a has been on standby since before it formed
+    for member in list(stage.state.members.values()):
+        await told(stage, Leave(member.id, member.incarnation, "g", is_expected_back=True), Done)
+    assert {node.id: node.was_serving for node in stage.state.stopped} == {"a": False, "b": True}
