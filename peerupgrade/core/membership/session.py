@@ -445,6 +445,7 @@ class Session:
         member, disk = request.member, own.disk
         if not reply.view.verified and member.token != disk.newest.token:
             return disk.adopt_token(member.token)
+        is_check_in = own.registration.attached_in == reply.view.verification
         if not own.registration.attached(member, reply, own.facts):
             return []
         own.lease.renew(asked_s)
@@ -455,7 +456,8 @@ class Session:
             " the state that it had saved.",
         )
         state = self.follower.with_admission(reply.incarnation, member.token)
-        return [attached] if state == disk.saved else [attached, *disk.save(state)]
+        effects: list[Effect] = [] if is_check_in else [attached]
+        return effects if state == disk.saved else effects + disk.save(state)
 
     def _report_done(self, request: Request, reply: Done, asked_s: float) -> list[Effect]:
         own = self._own

@@ -196,8 +196,11 @@ class Unattended(Script):
                 require(f"{down} it has only been restarted")
 
     def _is_rightly_refused(self, machine: Machine) -> bool:
-        """True if the store has another cluster, or one for which the release is too old."""
+        """True if the store has another cluster, or one for which the release is too old.
+
+        A raise that has begun can be withdrawn, unless the store may have lost its end.
+        """
         assert machine.node is not None
-        acting = self._record.acting
-        is_too_old = acting is not None and self.world.versions[machine.version] < acting
+        oldest = self._record.acting if self.world.store.verified_record else self._record.floor
+        is_too_old = oldest is not None and self.world.versions[machine.version] < oldest
         return is_too_old or machine.node.membership.rule == Rule.OTHER_GENERATION
