@@ -214,7 +214,7 @@ def why_response(
     if (snapshot := report.snapshot) is not None:
         found = (
             refused_release(snapshot, report.now_ms),
-            *failed_applications(snapshot, report.now_ms),
+            *failed_applications(snapshot, report.now_ms, report.liveness.is_alive),
         )
         warnings = (*warnings, *(Finding("warning", *one) for one in found if one is not None))
     return status.Why(
@@ -514,9 +514,10 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
     """
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
-    view = None
+    view, failed = None, tuple[str, ...]()
     if snapshot is not None:  # it may have been read a while ago, so its clock is updated
         view = rollout_view(snapshot.updated(now_ms=report.now_ms))
+        failed = tuple(failed_starts(snapshot, report.now_ms, report.liveness.is_alive))
     return upgrade.Upgrade(
         **freshness(report),
         acting=_text(record.acting if record is not None else None),
@@ -528,7 +529,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         migration_in_doubt=snapshot is not None and is_migration_in_doubt(snapshot, report.now_ms),
         warnings=(*_mixed_releases(snapshot), *_warnings(snapshot, view)),
         blockers=_blockers(report.blockers),
-        failed_starts=tuple(failed_starts(snapshot, report.now_ms) if snapshot is not None else ()),
+        failed_starts=failed,
     )
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Container
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from http import HTTPStatus
 from typing import Any, cast
@@ -21,7 +21,9 @@ from typing import Any, cast
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
+from peerupgrade.adapters.stop_signals import ToldToStopError, until_stop_signal
 from peerupgrade.errors import SuspendedError
+from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR, Answers
 
@@ -71,12 +73,14 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 
     async def run(_: web.Application) -> AsyncIterator[None]:
         internals.expect_reported_startup()  # mutant: aiohttp startup
-        await node.start()
+        async with _stoppable():
+            await node.start()
         cleanup.last.push_async_callback(node.stop)
         starting = asyncio.create_task(report_startup())
         try:
-            await node.serve()
-            await _operating_or_failing(node)
+            async with _stoppable():
+                await node.serve()
+                await _operating_or_failing(node)
             yield
         finally:
             starting.cancel()
@@ -116,13 +120,26 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     app.middlewares.append(guard)
 
 
+@asynccontextmanager
+async def _stoppable() -> AsyncIterator[None]:
+    """End a wait at a stop signal. Unlike `run_app`, a worker of gunicorn does not do that."""
+    try:
+        async with until_stop_signal():
+            yield
+    except ToldToStopError:
+        if servers.is_gunicorn():  # it ends all its workers if one of them fails to boot
+            raise SystemExit from None
+        raise
+
+
 async def _operate(
     node: Node, _app: web.Application, *, follows_contexts: bool
 ) -> AsyncIterator[None]:
     """Wait until the callbacks have reached what the contexts so far have opened."""
     if follows_contexts:
         await internals_of(node).connected.driver.runner.tell_version_again()
-    await node.wait_operating()
+    async with _stoppable():
+        await node.wait_operating()
     yield
 
 

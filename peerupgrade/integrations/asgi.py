@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import Awaitable, Callable, Container, MutableMapping
-from contextlib import AsyncExitStack, nullcontext
+from contextlib import AsyncExitStack, nullcontext, suppress
 from typing import Any, TypeAlias
 
 from peerupgrade.adapters.stop_signals import noticing_stop_signals
@@ -26,7 +27,7 @@ Application: TypeAlias = Callable[[Any, Any, Any], Awaitable[None]]  # each fram
 log = logging.getLogger("peerupgrade")
 
 _START_S = 10.0  # longest time that a request waits for the start of the node
-_RETRY_S = 5.0
+_RETRY_S, _EXIT_S = 5.0, 1.0
 
 
 class NodeMiddleware:
@@ -198,7 +199,7 @@ class _Lifespan:
         self._receive = receive
         self._send = send
         self._startup: Message | None = None
-        self._has_answered = False
+        self._has_answered = self._is_told_to_stop = False
         self._runs_node = not node.is_running
 
     async def run(self, app: Application, scope: Message) -> None:
@@ -208,16 +209,26 @@ class _Lifespan:
         try:
             # A forked worker needs a node of its own to report its startup.
             internals_of(self._node).process.prepare(needs_store=True)
-            async with running_reachable(self._node) if self._runs_node else nullcontext():
-                # A server sends the shutdown event only when its last request has ended.
-                with noticing_stop_signals(self._close):
+            # A server sends the shutdown event only when its last request has ended.
+            with noticing_stop_signals(self._close):
+                async with running_reachable(self._node) if self._runs_node else nullcontext():
                     await self._run_application(app, scope)
         except PeerUpgradeError as error:
             if not self._has_answered:
-                await self._send({"type": "lifespan.startup.failed", "message": str(error)})
+                await self._tell({"type": "lifespan.startup.failed", "message": str(error)})
             raise
 
+    async def _tell(self, message: Message) -> None:
+        if self._is_told_to_stop and message["type"] == "lifespan.startup.failed":
+            # If one worker reports a failed startup, gunicorn and uvicorn end all the others, too.
+            # They catch whatever this task raises, so the exit comes from the event loop itself.
+            asyncio.get_running_loop().call_soon(sys.exit)  # mutant: stopped worker
+            with suppress(asyncio.CancelledError):  # the server still needs its answer
+                await asyncio.sleep(_EXIT_S)
+        await self._send(message)
+
     def _close(self) -> None:
+        self._is_told_to_stop = True
         if self._node.is_running and (watch := internals_of(self._node).process.lifetime.watch):
             watch.close()
 
@@ -264,4 +275,4 @@ class _Lifespan:
             await self._node.stop()
         else:  # uvicorn ends by repeating its SIGTERM, without running exit handlers
             await internals_of(self._node).process.announce_end()
-        await self._send(message)
+        await self._tell(message)

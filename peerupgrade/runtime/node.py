@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from peerupgrade.adapters.compat.node import OldNode, old_arguments
 from peerupgrade.adapters.exit_status import is_failure
+from peerupgrade.adapters.stop_signals import ToldToStopError
 from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
@@ -132,12 +133,7 @@ class Node(OldNode):
 
     async def __aenter__(self) -> Self:
         """Start the node, and wait until the cluster has admitted it and it may serve."""
-        await self.start()
-        try:
-            await self.wait_operating()
-        except BaseException:
-            await self.stop()
-            raise
+        await start_reachable(self, serves=False)
         return self
 
     async def __aexit__(
@@ -158,8 +154,10 @@ class Node(OldNode):
                 can be started.
             DiskError: The state directory cannot be written.
             DataError: The node's persisted state cannot be read.
+            UnavailableError: SIGTERM or SIGINT has ended a wait, as for a database.
         """
-        await self._process.start()
+        async with self._declared.startup.stoppable(applies=self._declared.role.has_own_program):
+            await self._process.start()
 
     def expect_startup(self) -> None:
         """Keep the acting version from rising until the application has finished starting.
@@ -200,6 +198,7 @@ class Node(OldNode):
 
         Raises:
             PeerUpgradeError: Any error of `start`, `wait_operating` or `serve`.
+            SystemExit: SIGTERM or SIGINT has arrived during the wait.
         """
         self._process.start_in_thread()
 
@@ -353,6 +352,12 @@ class Node(OldNode):
         Raises:
             UnavailableError: The node has not started, or knows of no peer while the store is down.
         """
+        startup, connected = self._declared.startup, self._process.lifetime.connected
+        if startup.is_pending and connected is not None:
+            now_s = connected.ports.clock.now_s()
+            startup.asked_for_peers(now_s, is_own=startup.is_caller)
+            if startup.is_shutting_down and startup.is_caller and startup.waits_for_peers(now_s):
+                raise ToldToStopError
         return await self._declared.mode.peers(self._process)
 
     def watch_peers(self) -> AsyncIterator[PeerUpdate]:
@@ -361,7 +366,7 @@ class Node(OldNode):
         Each result also tells who has `joined`, `left` or `changed`. A slow reader gets all changes
         since its previous result at once.
         """
-        return watch_peers(self._process.connected())
+        return watch_peers(self._process.connected(), self._declared.startup)
 
     def update_labels(self, labels: Mapping[str, str | None]) -> None:
         """Set some of the node's labels, before its start or while it runs. None removes a label.
@@ -405,13 +410,18 @@ class Node(OldNode):
         Raises:
             RefusedError: The cluster does not admit the node; the hint says what to change.
             UnavailableError: The store was unreachable for `start_timeout_s`, or has restarted and
-                needs a member that does not answer to judge this node's release.
+                waits for a member that does not answer. Or SIGTERM or SIGINT has ended the start.
             ConfigError: The store rejects the credentials.
         """
         if not self._declared.mode.must_wait(self._process):
             return
         connected = self._process.connected()
-        await connected.inside(self._process.lifetime.wait_operating(connected, patient=patient))
+        startup, lifetime = self._declared.startup, self._process.lifetime
+        # An agent has handlers of its own, and a worker calls this before each job.
+        is_start = startup.is_caller and self._declared.role.has_own_program
+        is_job = patient and connected.core.membership.operating is not None
+        async with startup.stoppable(applies=is_start and not is_job):
+            await connected.inside(lifetime.wait_operating(connected, patient=patient))
 
     async def wait_settled(self, version: str, timeout_s: float | None = None) -> None:
         """Wait until every member has confirmed that it behaves as `version` or a newer one.
@@ -461,7 +471,10 @@ class Node(OldNode):
             startup.wait_began(for_data=for_data)
             self._process.startup_changed()
         try:
-            await connected.inside(connected.conditions.wait_record(reached, goal, timeout_s))
+            async with startup.stoppable(
+                applies=must_wait and (is_in_startup or startup.is_caller)
+            ):
+                await connected.inside(connected.conditions.wait_record(reached, goal, timeout_s))
         finally:
             if is_in_startup:
                 startup.wait_ended(connected.ports.clock.now_s(), has_waited=must_wait)

@@ -6,17 +6,39 @@ that has failed would look like a cluster in which all is well.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 from peerupgrade.core.membership.health import STILL_STARTING
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Crash, Member, MembershipState
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.service import is_drained
 from peerupgrade.core.model.snapshot import REFUSAL_MS, Snapshot
 
 
-def failed_applications(snapshot: Snapshot, now_ms: int) -> Iterator[tuple[str, str, str]]:
-    """Yield the name, the evidence and a remedy for each node whose application has failed."""
+def mutual_waiters(snapshot: Snapshot, is_alive: Callable[[str], bool]) -> list[str]:
+    """Return the members whose startups wait for peers, if no other startup can end that wait."""
+    starting = [one for one in groups.members_where(snapshot, _is_closed) if is_alive(one.id)]
+    are_waiting = all(one.process.waits_for_peers for one in starting)  # mutant: slow peer
+    return [one.id for one in starting] if are_waiting and len(starting) > 1 else []
+
+
+def mutual_wait(names: Sequence[str]) -> tuple[str, str]:
+    """Return the evidence and the remedy for startups that seem to wait for each other."""
+    return (
+        f"the startups of {names_in_prose(names)} seem to wait for each other, because no peer is"
+        " `operating` before its own startup has ended",
+        "let a startup wait only for peers that are `is_alive`, and wait for `operating` peers"
+        " after it; see `peerupgrade guide peers`",
+    )
+
+
+def failed_applications(
+    snapshot: Snapshot, now_ms: int, is_alive: Callable[[str], bool]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the evidence and a remedy for each application that cannot start."""
+    if waiters := mutual_waiters(snapshot, is_alive):
+        yield waiters[0], *mutual_wait(waiters)
     remedy = "read the application's log, and start it again with a release that works"
     for member in groups.members_where(snapshot, _has_stopped_in_startup):
         evidence = f"did not finish its startup with release {member.installed}"
@@ -27,14 +49,20 @@ def failed_applications(snapshot: Snapshot, now_ms: int) -> Iterator[tuple[str, 
         yield left.id, f"the application of {left.id} {evidence}", remedy
 
 
-def failed_starts(snapshot: Snapshot, now_ms: int) -> Iterator[str]:
+def failed_starts(
+    snapshot: Snapshot, now_ms: int, is_alive: Callable[[str], bool]
+) -> Iterator[str]:
     """Yield a clause for each node that has failed or was refused, and has not started since."""
-    yield from (evidence for _, evidence, _ in failed_applications(snapshot, now_ms))
+    yield from (evidence for _, evidence, _ in failed_applications(snapshot, now_ms, is_alive))
     refused = snapshot.refused_release
     if refused is not None and now_ms < refused.at_ms + REFUSAL_MS:
         member = snapshot.members.get(refused.id)  # older releases keep the note when they join
         if member is None or member.joined_at_ms < refused.at_ms:
             yield f"{refused.id} cannot start, because release {refused.installed} was refused"
+
+
+def _is_closed(member: Member) -> bool:
+    return member.process.is_closed and member.membership is MembershipState.SERVING
 
 
 def _has_stopped_in_startup(member: Member) -> bool:

@@ -82,6 +82,7 @@ class Prober:
     _exited_after_s: float = 0.0  # how long it ran before the last unexpected exit
     _has_answered: bool = False  # whether a probe has succeeded since the program was started
     _last_exit: str = ""
+    _starting_note: str = STILL_STARTING
     _reported_s: float = 0.0
     _judged: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # the result of the checks
     _is_drained: bool = False  # for a planned stop of its agent
@@ -197,6 +198,7 @@ class Prober:
             case ProgramState.STOPPED:
                 self._last_exit, self.exits = "", 0
             case ProgramState.STARTING:
+                self._starting_note = detail or STILL_STARTING
                 self.supervision = Supervision(healthy_after_s=0.0)
                 self.membership.health = self.membership.health or Health(HealthState.HEALTHY)
             case ProgramState.STARTED:
@@ -237,7 +239,7 @@ class Prober:
             times = f" ({self.exits} times)" if self.exits > 1 else ""
             return HealthState.UNHEALTHY, f"it {self._last_exit}{times}"
         if self.membership.config.has_own_program:
-            return HealthState.UNKNOWN, STILL_STARTING
+            return HealthState.UNKNOWN, self._starting_note
         return HealthState.UNKNOWN, "" if self._runs_since_s is None else "it has just been started"
 
     # --- checks -----------------------------------------------------------------------------------

@@ -87,6 +87,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         is_closed: Whether the program accepts no connections, because it starts or shuts down.
         announced: How often `is_closed` or the node's labels have changed.
         jobs: The names of the program's master jobs, sorted.
+        waits_for_peers: Whether the program keeps asking for its peers during its startup.
     """
 
     failed: int = 0
@@ -97,6 +98,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     is_closed: Annotated[bool, levels.ANY] = False
     announced: Annotated[int, levels.ANY] = 0
     jobs: Annotated[tuple[str, ...], levels.ANY] = ()
+    waits_for_peers: Annotated[bool, levels.ANY] = False
 
 
 NOTHING_SEEN = ProcessReport()

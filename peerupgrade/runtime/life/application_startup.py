@@ -16,13 +16,22 @@ at once when it waits in `wait_migrated` or `wait_settled`, and after 20 seconds
 working at the new version. An integration is sure to report the end, so its startup gets another 20
 seconds after `wait_settled`, in which it can still fail, and does not end by working. A startup
 that shows no such sign may be hanging, so time alone never ends it.
+
+A startup may also wait for peers, which do not operate before their own startups have ended. The
+node sees only that the program keeps asking for them. If the startup's own task does so, that is a
+wait. Another task may merely be watching in the background, so it counts only after 20 seconds.
 """
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import AbstractAsyncContextManager, nullcontext
 from math import inf
 from mmap import mmap
+from typing import Any
 
+from peerupgrade.adapters.stop_signals import until_stop_signal
+from peerupgrade.adapters.threads import running_loop
 from peerupgrade.core.data.progress import hook_versions
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import StartupNeed
@@ -31,6 +40,7 @@ from peerupgrade.core.raising.blockers import has_raise_ahead, lowest_installed
 from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals
 
 SLOW_S = 20.0
+_PEERS_S, _SAME_QUESTION_S = 3.0, 0.4
 
 
 class ApplicationStartup:
@@ -45,6 +55,8 @@ class ApplicationStartup:
         has_asked: Whether the application has asked for the version since this was last cleared.
         keeps_working: Whether it evidently serves, although it has not reported its startup.
         is_shutting_down: Whether it has announced that it stops accepting connections.
+        task: The task that runs the startup, or else has started the node; None if that is unknown.
+        peer_watchers: For each `watch_peers` that waits now, whether it does so in that task.
     """
 
     def __init__(self) -> None:
@@ -52,6 +64,10 @@ class ApplicationStartup:
         self.keeps_working = self.is_shutting_down = False
         self.ends_at_s = inf
         self.need: StartupNeed | None = None
+        self.task: asyncio.Task[Any] | None = None
+        self.peer_watchers: list[bool] = []
+        # The first and the last two questions for peers, of the startup's task and of all others.
+        self._asked_s: dict[bool, tuple[float, ...]] = {}
         # A server may start the node before it forks, and report the success in a worker.
         self._has_succeeded = self._inherited = mmap(-1, 1)
 
@@ -60,6 +76,8 @@ class ApplicationStartup:
         if not self.is_pending:
             self.need, self.ends_at_s = None, inf
             self.is_integrated = self.is_let_go = self.keeps_working = False
+            self._asked_s = {}
+        self.task = _current_task()
         self.is_shutting_down = False
         self.is_integrated |= is_integrated
         self._inherited = self._has_succeeded
@@ -79,6 +97,31 @@ class ApplicationStartup:
         if has_waited or not self.is_integrated:
             self.ends_at_s = min(self.ends_at_s, now_s + SLOW_S)
 
+    def asked_for_peers(self, now_s: float, *, is_own: bool) -> None:
+        """Note a question for the peers. `is_own` says that it is from the startup's task."""
+        times = self._asked_s.get(is_own, ())
+        if not times or now_s >= times[-1] + _SAME_QUESTION_S:
+            self._asked_s[is_own] = (*times[:1], *times[1:][-1:], now_s)
+
+    def waits_for_peers(self, now_s: float) -> bool:
+        """True if the startup has kept asking for the peers, and has not ceased to."""
+        if not (self.is_pending and self.is_closed):
+            return False
+        for is_own in set(self.peer_watchers):
+            self.asked_for_peers(now_s, is_own=is_own)
+        for is_own, (first_s, *later) in list(self._asked_s.items()):
+            patience_s = _PEERS_S if is_own else SLOW_S  # mutant: background watch
+            previous_s, last_s = later if len(later) > 1 else (first_s, first_s)
+            goes_on = now_s < last_s + 2 * (last_s - previous_s) + 1  # mutant: asked before
+            if goes_on and last_s >= first_s + patience_s:
+                return True
+        return False
+
+    def stoppable(self, *, applies: bool = True) -> AbstractAsyncContextManager[None]:
+        """Return a block for a wait that a stop signal ends, even one that has come earlier."""
+        is_told = self.is_pending and self.is_shutting_down
+        return until_stop_signal(is_told=is_told) if applies else nullcontext()
+
     def end(self) -> None:
         """Hold nothing back any longer. An integration will still report a failure."""
         self.is_let_go = True
@@ -88,6 +131,12 @@ class ApplicationStartup:
     def forget(self) -> None:
         """Expect no startup, because the node has stopped, or the startup is the parent's."""
         self.is_expected = self.is_shutting_down = False
+        self.task = None
+
+    @property
+    def is_caller(self) -> bool:
+        """True in the task of the startup, and everywhere in a startup whose task is unknown."""
+        return self.is_pending if self.task is None else self.task is _current_task()
 
     @property
     def is_pending(self) -> bool:
@@ -104,6 +153,10 @@ class ApplicationStartup:
     def holds_back(self) -> bool:
         """True if the startup holds back any part of an upgrade."""
         return self.is_pending and not self.is_let_go
+
+
+def _current_task() -> asyncio.Task[Any] | None:
+    return asyncio.current_task() if running_loop() else None
 
 
 def is_upgrade_due(snapshot: FormedSnapshot) -> bool:

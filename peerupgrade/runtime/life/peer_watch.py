@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from peerupgrade.core.messages.inputs import WatchPeers
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.errors import UnavailableError
+from peerupgrade.runtime.life.application_startup import ApplicationStartup
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.program.peers import PeerUpdate, peer_update
 
@@ -27,12 +28,19 @@ async def read_peers(connected: ConnectedNode) -> tuple[Peer, ...]:
     return peers
 
 
-async def watch_peers(connected: ConnectedNode) -> AsyncIterator[PeerUpdate]:
+async def watch_peers(
+    connected: ConnectedNode, startup: ApplicationStartup
+) -> AsyncIterator[PeerUpdate]:
     """Yield the peers whenever they have changed, until the node stops."""
     before: tuple[Peer, ...] | None = None
     try:
         while connected.loop.is_running():
-            peers = await connected.inside(_changed(connected, before))
+            startup.peer_watchers.append(is_own := startup.is_caller)
+            try:
+                async with startup.stoppable(applies=is_own and startup.is_pending):
+                    peers = await connected.inside(_changed(connected, before))
+            finally:
+                startup.peer_watchers.remove(is_own)
             if peers is None:
                 return
             if peers != before:

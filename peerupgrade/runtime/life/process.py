@@ -24,6 +24,7 @@ from concurrent.futures import Future
 from weakref import WeakSet
 
 from peerupgrade.adapters.posix import IS_POSIX, after_fork
+from peerupgrade.adapters.stop_signals import wait_or_exit
 from peerupgrade.adapters.threads import result_of, unpatched, wait_done
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.errors import ConfigError, UnavailableError
@@ -132,6 +133,8 @@ class Process:
             self._children = self._declared.mode.new_children()
         lifetime = self._next_lifetime()
         self._starts_on_use &= lifetime.thread is not None  # otherwise the program has taken charge
+        if lifetime.thread is None and lifetime.state is State.NEW:
+            self._declared.startup.task = self._declared.startup.task or asyncio.current_task()
         await lifetime.start(self._children)
 
     def start_in_thread(self) -> None:
@@ -144,7 +147,7 @@ class Process:
             self.lifetime = Lifetime(self._declared, self._memory, self._parent)
             servers.start_in_uwsgi_workers(self._begin_thread)
         elif ephemeral or self.followed is None or not self.gate_state().is_running:
-            self._start_thread()
+            self._start_thread(is_start=True)
 
     def _begin_thread(self) -> Future[None] | None:
         """Begin the start in a thread, and return its outcome; None if one has begun already."""
@@ -156,9 +159,14 @@ class Process:
         thread.begin(self._start)
         return thread.started
 
-    def _start_thread(self, *, joins_wait: bool = True) -> None:
-        """Start the thread once. Later callers wait for that start only with `joins_wait`."""
+    def _start_thread(self, *, joins_wait: bool = True, is_start: bool = False) -> None:
+        """Start the thread once. Later callers wait for that start only with `joins_wait`.
+
+        `is_start` says that the program itself is starting, and so may end at a signal.
+        """
         if (own := self._begin_thread()) is not None:
+            if is_start:
+                wait_or_exit(own)  # mutant: signal in thread
             result_of(own)
         thread = self.lifetime.thread
         if thread is None or thread.is_caller:

@@ -17,11 +17,13 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.exit_status import is_exiting_with_error, watch_exits
 from peerupgrade.adapters.threads import running_loop
+from peerupgrade.core.explain.failed_starts import mutual_wait, mutual_waiters
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, ProgramState
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import Leave, ReadSnapshot
 from peerupgrade.core.model.member import ProcessReport, StartupNeed
+from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.snapshot import FormedSnapshot, is_formed
 from peerupgrade.core.raising.blockers import has_raise_ahead
 from peerupgrade.errors import PeerUpgradeError
@@ -36,6 +38,10 @@ _log = logging.getLogger("peerupgrade")
 _SLOW_LOOK_S, _REPORT_S = 2.0, 1.0
 _CLOSING_S = 0.25  # a store that hangs must not delay a shutdown for long
 _RECOUNT_S = 10.0  # between reports that differ only in their counts; each wakes the master
+_STARTING, _STARTED = ProgramChanged(ProgramState.STARTING), ProgramChanged(ProgramState.STARTED)
+_WARMING_UP = ProgramChanged(
+    ProgramState.STARTING, "it answers most requests with status 503, and has a minute to warm up"
+)
 _LETS_GO = {
     None: "It holds the acting version back",
     StartupNeed.HOOKS: "It may be waiting for a `before` hook, so those may run now",
@@ -49,15 +55,19 @@ class ProcessWatch:
     def __init__(self, declared: Declaration, connected: ConnectedNode) -> None:
         self._declared, self._startup = declared, declared.startup
         self._connected, self._membership = connected, connected.core.membership
-        self._is_timed = self._is_ending = False
+        self._is_timed = self._is_ending = self._explains_wait = False
         self._counted_s, self._jobs_due_s = -inf, inf
-        self._is_starting = connected.core.supervision is not None
+        self._program = _STARTED if connected.core.supervision is None else _STARTING
+        self._has_operated, self._turn = False, ""
         self._membership.process = self._report()  # for the admission
 
     @property
     def has_failed(self) -> bool:
         """True if an end of the process at this moment is a crash, however orderly it is."""
-        return self._startup.is_pending or is_exiting_with_error() or self._report().failed > 0
+        answers = self._declared.answers
+        if self._report().failed > 0 or self._startup.is_pending or is_exiting_with_error():
+            return True
+        return answers.is_warming_up and not answers.has_been_ready  # mutant: stop unready
 
     def update(self) -> None:
         """Tell the node what has changed. Any thread may call this."""
@@ -73,21 +83,44 @@ class ProcessWatch:
         self._is_ending &= not startup.is_pending
         if (report := self._report()) != self._membership.process:
             driver.feed(ProcessSeen(report))
-        is_starting = startup.holds_back and report.startup_need is None
-        if is_starting != self._is_starting:
-            self._is_starting = is_starting
-            driver.feed(
-                ProgramChanged(ProgramState.STARTING if is_starting else ProgramState.STARTED)
-            )
+        program = _STARTING if self._is_starting else _STARTED
+        if self._declared.answers.is_warming_up:  # mutant: warm-up
+            program = _WARMING_UP
+        if program != self._program:
+            self._program = program
+            driver.feed(program)
         if startup.holds_back and not self._is_timed:
             self._is_timed = True
             driver.tasks.keep(self._time_startup)
+        if report.waits_for_peers and not self._explains_wait:
+            self._explains_wait = True
+            driver.tasks.keep(self._explain_wait)
+
+    @property
+    def _is_starting(self) -> bool:
+        return self._startup.holds_back and self._startup.need is None
+
+    def _expects_clients(self) -> bool:
+        """Return False if the program starts or is drained, or has been since the last call."""
+        progress, last_turn = self._membership.disk.newest.turn_progress, self._turn
+        had_operated = self._has_operated
+        self._has_operated |= self._membership.operating is not None
+        self._turn = progress.turn if progress else ""
+        is_drained = progress is not None and progress.state is not TurnState.ENDED
+        if is_drained or self._turn != last_turn:  # mutant: drained probe
+            return False
+        return had_operated and not self._is_starting
 
     def _report(self) -> ProcessReport:
         need = self._startup.need if self._startup.holds_back else None
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
         if self._membership.config.observes:  # or an older master would judge the release by it
             return replace(told, may_vanish=True, startup_need=need)
+        self._declared.answers.follow(
+            now_s,
+            expects_clients=self._expects_clients(),
+            is_shutting_down=self._startup.is_shutting_down,
+        )
         failed, answered = self._declared.answers.failures(now_s)
         if failed and told.failed and now_s < self._counted_s + _RECOUNT_S:
             failed, answered = told.failed, told.answered
@@ -102,6 +135,7 @@ class ProcessWatch:
             has_just_failed=self._declared.answers.has_just_failed(now_s),
             is_closed=self._startup.is_closed,
             jobs=tuple(sorted(self._declared.application.master_jobs)),
+            waits_for_peers=self._startup.waits_for_peers(now_s),
         )
 
     # --- a slow startup ---------------------------------------------------------------------------
@@ -145,6 +179,22 @@ class ProcessWatch:
                 self.update()
             await asyncio.sleep(_SLOW_LOOK_S)
         self._is_timed = False
+
+    async def _explain_wait(self) -> None:
+        """Log once that this startup and those of the peers wait for each other, if they do."""
+        name, peer_list = self._membership.config.id, self._connected.core.peer_list
+        while self._membership.process.waits_for_peers and peer_list is not None:
+            snapshot = await self._snapshot()
+            alive = {peer.name: peer for peer in peer_list.peers or () if peer.is_alive}
+            if snapshot is not None:
+                names = mutual_waiters(snapshot, {name, *alive}.__contains__)
+            else:  # gossip does not tell what a startup waits for
+                names = [name, *(peer.name for peer in alive.values() if not peer.operating)]
+            if name in names and len(names) > 1:
+                _log.warning("%s: %s; %s", name, *mutual_wait(names))
+                return
+            await asyncio.sleep(_SLOW_LOOK_S)
+        self._explains_wait = False
 
     async def _snapshot(self) -> FormedSnapshot | None:
         with suppress(PeerUpgradeError):

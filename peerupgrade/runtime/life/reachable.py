@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Protocol
+
+from peerupgrade.adapters.stop_signals import until_stop_signal
 
 
 class _Node(Protocol):
@@ -16,19 +18,20 @@ class _Node(Protocol):
     async def stop(self) -> None: ...
 
 
-async def start_reachable(node: _Node) -> None:
+async def start_reachable(node: _Node, *, serves: bool = True) -> None:
     """Start a node, serve its HTTP interface, and only then wait until the cluster admits it.
 
     Because the HTTP interface is up first, operators can ask the node what it is waiting for. If
-    the start fails or is cancelled, the node is stopped again.
+    the start fails or is cancelled, as by a stop signal, the node is stopped again.
     """
-    await node.start()
-    try:
-        await node.serve()
-        await node.wait_operating()
-    except BaseException:
-        await node.stop()
-        raise
+    async with AsyncExitStack() as on_failure:
+        async with until_stop_signal():
+            await node.start()
+            on_failure.push_async_callback(node.stop)
+            if serves:
+                await node.serve()
+            await node.wait_operating()
+        on_failure.pop_all()
 
 
 @asynccontextmanager

@@ -1,11 +1,22 @@
-"""Counts the answers that a middleware sees, and tells whether most of them are errors (R69)."""
+"""Counts the answers that a middleware sees, and tells whether most of them are errors (R69).
+
+Theory of operation: the status 503 says "not ready". A readiness probe gets it on purpose, and
+nothing tells such a probe from a client. So the time decides:
+
+    the program starts, is drained or shuts down    It expects no clients, so a 503 does not count.
+    the minute after its startup or its turn        It may be warming up, so it is not judged yet.
+    later                                           A 503 is an error like any other.
+
+A program that is warming up holds an upgrade back as one that is starting does. If it is still not
+ready when the minute ends, the answers of that minute count after all.
+"""
 
 from __future__ import annotations
 
 from math import inf
 from mmap import mmap
 
-SERVER_ERROR = 500
+SERVER_ERROR, _UNAVAILABLE = 500, 503
 
 _FAILED_MIN = 5  # fewer can be bad luck
 # A period lasts until it has both this length and this many answers. So a short outage is
@@ -13,23 +24,32 @@ _FAILED_MIN = 5  # fewer can be bad luck
 _PERIOD_S, _PERIOD_ANSWERS = 60.0, 10
 _LOST_S = 120.0  # after this time, a request without an answer has hung, or has killed its worker
 _MOMENT_S, _REMEMBERED_S = 2.0, 30.0  # the second keeps a flaky service from reporting every moment
-_GOOD, _BAD, _BEGUN = range(3)
+_WARM_UP_S = 60.0
+# `_NOT_READY` counts the status 503. `_LEAD` rises with each, to a limit, and falls with any other.
+_GOOD, _BAD, _BEGUN, _NOT_READY, _LEAD = range(5)
 
 
 class Answers:
     """The counts of a process and of those that are forked from it, such as preloaded workers.
 
     They share their counters without a lock. A count may get lost in a race, which is cheaper.
+
+    Attributes:
+        is_warming_up: Whether most of the latest answers say "not ready", and do not count yet.
+        has_been_ready: Whether other answers have ever prevailed.
     """
 
     def __init__(self) -> None:
-        self._counters = memoryview(mmap(-1, 24)).cast("Q")
+        self._counters = memoryview(mmap(-1, 40)).cast("Q")
         self._previous = self._current = (0, 0)  # the counters at the start of the last two periods
         self._current_s: float | None = None
         self._failed_min = _FAILED_MIN
         self._sampled, self._sampled_s = (0, 0, 0), -inf
         self._overdue = self._written_off = 0
         self._moment, self._moment_s, self._bad_moment_s = (0, 0), -inf, -inf
+        self.is_warming_up = self.has_been_ready = False
+        self._warm_at_s = -inf
+        self._not_ready = self._excused = self._undecided = 0  # the last is a part of `_excused`
 
     def begin(self) -> None:
         """Count a request that has arrived. One call of `count` must follow."""
@@ -37,7 +57,38 @@ class Answers:
 
     def count(self, status: int) -> None:
         """Count an answer with this HTTP status."""
-        self._counters[_BAD if status >= SERVER_ERROR else _GOOD] += 1
+        counters = self._counters
+        counters[_BAD if status >= SERVER_ERROR else _GOOD] += 1
+        if status == _UNAVAILABLE:
+            counters[_NOT_READY] += 1
+            counters[_LEAD] = min(counters[_LEAD] + 1, 2 * _FAILED_MIN)
+        elif lead := counters[_LEAD]:
+            counters[_LEAD] = lead - 1
+
+    def follow(self, now_s: float, *, expects_clients: bool, is_shutting_down: bool) -> None:
+        """Decide which of the new answers with the status 503 count. Call this regularly."""
+        counters, seen = self._counters, self._not_ready
+        self._not_ready = counters[_NOT_READY]
+        new, is_unready = self._not_ready - seen, counters[_LEAD] >= _FAILED_MIN
+        self.has_been_ready |= not counters[_LEAD] and counters[_GOOD] >= _FAILED_MIN
+        if is_shutting_down:
+            self._excused += new
+        elif not expects_clients:
+            self._excused += new
+            self._warm_at_s, self.is_warming_up = now_s + _WARM_UP_S, False
+            self._undecided = counters[_LEAD] = 0
+        elif now_s < self._warm_at_s:
+            self._excused += new
+            self._undecided += new
+            self.is_warming_up = is_unready
+        else:
+            if is_unready:  # mutant: never ready
+                self._excused -= self._undecided
+            self._undecided, self.is_warming_up = 0, False
+
+    def _counts(self) -> tuple[int, int, int]:
+        good, bad, begun, *_ = self._counters
+        return good, max(0, bad - self._excused), max(0, begun - self._excused)
 
     def expect_no_more(self) -> None:
         """Judge by however few requests there were, because the last one ends this worker."""
@@ -48,18 +99,18 @@ class Answers:
 
         A rollout must know of an outage that has only just begun, or it would blame its hotfix.
         """
-        good, bad, _ = self._counters
+        good, bad, _ = self._counts()
         new_good, new_bad = good - self._moment[0], bad - self._moment[1]
         if new_good + new_bad >= _FAILED_MIN and now_s >= self._moment_s + _MOMENT_S:
             self._moment, self._moment_s = (good, bad), now_s
             if new_bad > new_good:
                 self._bad_moment_s = now_s
         is_latest = self._bad_moment_s == self._moment_s > -inf
-        return is_latest or now_s < self._bad_moment_s + _REMEMBERED_S
+        return is_latest or self.is_warming_up or now_s < self._bad_moment_s + _REMEMBERED_S
 
     def failures(self, now_s: float) -> tuple[int, int]:
         """Return how many recent requests have failed, and of how many; zeros unless most have."""
-        good, bad, begun = self._counters
+        good, bad, begun = self._counts()
         if self._current_s is None:
             self._current_s = now_s
         is_full = good + bad >= sum(self._current) + _PERIOD_ANSWERS

@@ -27,7 +27,8 @@ _SCENARIOS = (
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),
 )
-_OF_RUNTIME = ("integrations/test_asgi.py", "integrations/test_aiohttp.py", "runtime")
+_OF_SERVERS = ("asgi", "aiohttp", "shutdown", "warm_up")
+_OF_RUNTIME = (*(f"integrations/test_{name}.py" for name in _OF_SERVERS), "runtime")
 _NOT_NEEDED = ("cacheprovider", "schemathesis", "anyio", "valkey")
 
 
