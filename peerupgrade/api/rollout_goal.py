@@ -32,6 +32,7 @@ _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
 _UNVERIFIED = (cluster_reasons.store_unverified.code, member_reasons.not_attached.code)
 _COMPLETED = (RolloutOutcome.DONE, RolloutOutcome.PREPARED)
 _RECOVERS_WITHIN_MS = 10_000  # failed callbacks and hooks are repeated by themselves
+_STARTS_WITHIN_MS = 600_000  # the default time limit of a step
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,8 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
         return None
     rollout = upgrade.rollout
     if rollout is not None and rollout.id == goal.rollout_id:
-        return None if rollout.pause is None else Verdict("the rollout is paused")
+        is_paused = rollout.pause is not None
+        return Verdict("the rollout is paused") if is_paused else _why_lost(upgrade, rollout)
     ended = next(
         (candidate for candidate in _ended(upgrade) if candidate.id == goal.rollout_id), None
     )
@@ -112,6 +114,20 @@ def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
     if migrated == Verdict() and ended.outcome == RolloutOutcome.DONE:
         return _judge_programs(upgrade, ended.skipped)
     return migrated
+
+
+def _why_lost(upgrade: Upgrade, rollout: Rollout) -> Verdict | None:
+    """Return a failure if a node in its turn has been gone for longer than any start takes."""
+    in_turn = {member.name for member in rollout.members if member.state == "in_progress"}
+    for blocker in upgrade.blockers:
+        is_old = (blocker.since_ms or 0) + _STARTS_WITHIN_MS <= (upgrade.now_ms or 0)
+        if (
+            is_old
+            and blocker.code == rollout_reasons.member_down.code
+            and blocker.subject in in_turn
+        ):
+            return Verdict(f"{blocker.subject} has not come back from its restart")
+    return None
 
 
 def _judge_programs(upgrade: Upgrade, skipped: Collection[str]) -> Verdict | None:

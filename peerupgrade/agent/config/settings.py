@@ -382,7 +382,8 @@ class AgentSettings:
         Seconds,
         about(
             NOTIFICATIONS,
-            "Seconds that something must hold back the upgrade before it is notified as blocked.",
+            "Seconds that something must hold back the upgrade before it is notified as blocked."
+            " A possible outage in a rollout is notified at once.",
         ),
     ] = 600.0
 

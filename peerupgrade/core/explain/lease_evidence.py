@@ -25,7 +25,8 @@ def with_lease_evidence(
         elif member is None or not member.lease_ms or not blocker.code.has(_ABOUT_MEMBER):
             shown.append(blocker)
         elif member.membership is MembershipState.AWAY and member.has_lease_ended(now_ms):
-            shown.append(_with_ended_lease(blocker, member, now_ms))
+            ended = _with_ended_lease(blocker, member, now_ms)
+            shown.append(blocker if blocker.is_outage else ended)  # a new start may crash, too
         elif blocker.code.has(Trait.MEMBER) and _is_late(member, snapshot):
             shown.append(_with_late_renewal(blocker, member, now_ms))
         else:

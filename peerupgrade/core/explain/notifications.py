@@ -126,7 +126,7 @@ def _event_of(kind: str) -> str:
 def new_blockers(
     blockers: Iterable[Blocker], notified: Notified, blocked_s: float, now_ms: int
 ) -> Iterator[tuple[Notification, Notified]]:
-    """Yield a notification for each new blocker that has lasted for `blocked_s`.
+    """Yield a notification for each new blocker that has lasted for `blocked_s`, or is an outage.
 
     `notified` is the store's notes on which notifications were sent. Each notification is paired
     with the entries to add to those notes once it has been delivered. Blockers that differ only in
@@ -148,7 +148,7 @@ def new_blockers(
         groups.setdefault((blocker.code, text), {})[key] = blocker
     for (_, same_text), equal in groups.items():
         key, first = next(iter(equal.items()))
-        if now_ms - first.since_ms >= blocked_s * 1000:
+        if first.is_outage or now_ms - first.since_ms >= blocked_s * 1000:
             names = [blocker.subject for blocker in equal.values()]
             seen = [blocker.evidence for blocker in equal.values()]
             evidence = shared_evidence(seen, names, are_equal=bool(same_text))

@@ -16,7 +16,13 @@ from peerupgrade.core.model.notes import HealthWait
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import Service, is_drained, is_unconfirmed, service_of
+from peerupgrade.core.model.service import (
+    Service,
+    is_drained,
+    is_unconfirmed,
+    serves_nobody,
+    service_of,
+)
 from peerupgrade.core.model.snapshot import (
     FormedSnapshot,
     RolloutSnapshot,
@@ -37,7 +43,7 @@ from peerupgrade.core.rollout.budget import (
     slot_budget,
     unconfirmed_members,
 )
-from peerupgrade.core.rollout.bystanders import failed_bystanders
+from peerupgrade.core.rollout.bystanders import failed_bystanders, outage_at_ms, turn_steps
 from peerupgrade.core.rollout.ending import nodes_to_return
 from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
@@ -58,7 +64,12 @@ from peerupgrade.core.rollout.timing import (
     running_bake,
     soaks_until_ms,
 )
-from peerupgrade.core.rollout.turns import drain_waits, is_stopped, turn_progress
+from peerupgrade.core.rollout.turns import (
+    drain_waits,
+    is_lost_in_restart,
+    is_stopped,
+    turn_progress,
+)
 
 _BEGINS_WITHIN_MS = 10_000  # after that time, a member that has not begun may need help
 _SLOT_IDLE_MS = 60_000  # after that time, the slot of a node that is up may be forgotten
@@ -76,20 +87,9 @@ def rollout_blockers(
     """Yield every reason why the rollout has not finished."""
     pending = pending_names(snapshot)
     left = nodes_left(snapshot)
-    yield reasons.under_way(rollout, left)
-    for turn in rollout.turns:
-        member = snapshot.members.get(turn.node)
-        progress = turn_progress(member, turn)
-        responds = member is not None and _responds(member, liveness)
-        if member is None or progress is None:
-            asked_now = now_ms < turn.at_ms + _BEGINS_WITHIN_MS
-            yield reasons.turn_not_begun(turn, responds=responds and asked_now)
-        else:
-            stopped = is_stopped(progress, turn)
-            step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
-            # A member that is not alive has a reason of its own.
-            is_explained = drain_waits(progress) or not liveness.is_alive(turn.node)
-            yield step if is_explained else _with_silence(step, turn.node, now_ms)
+    turns = list(_turns(snapshot, now_ms, liveness))
+    yield reasons.under_way(rollout, left, has_stopped=any(turn.is_outage for turn in turns))
+    yield from turns
     yield from _preparing(snapshot, rollout, now_ms)
     if not left:
         yield from (expected_back(node, now_ms) for node in nodes_to_return(snapshot, now_ms))
@@ -100,7 +100,8 @@ def rollout_blockers(
         yield from _down(snapshot, record, liveness)
         yield from _not_back(snapshot)
         if rollout.phase.is_careful:
-            yield from _unhealthy(snapshot, rollout, liveness)
+            ill = _unhealthy(snapshot, rollout, liveness)
+            yield from (_with_outage(snapshot, one, now_ms, liveness) for one in ill)
         yield from _unreachable_after(snapshot, rollout, liveness)
         bake = None if left else running_bake(snapshot)
         if bake is not None and (failing := failing_requests(snapshot, rollout.skipped_set)):
@@ -116,6 +117,25 @@ def rollout_blockers(
     yield from spent or _in_maintenance(snapshot, now_ms)
     if following is not None and should_hand_over(snapshot, now_ms, liveness):
         yield _handover(snapshot, rollout, following.id, now_ms)
+
+
+def _turns(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Iterator[Blocker]:
+    rollout = snapshot.record.rollout
+    for turn in rollout.turns:
+        member = snapshot.members.get(turn.node)
+        progress = turn_progress(member, turn)
+        responds = member is not None and _responds(member, liveness)
+        if member is None or progress is None:
+            asked_now = now_ms < turn.at_ms + _BEGINS_WITHIN_MS
+            yield reasons.turn_not_begun(turn, responds=responds and asked_now)
+        elif is_lost_in_restart(member, turn, liveness) and member.id not in rollout.skipped_set:
+            yield reasons.not_restarted(member, progress, rollout)
+        else:
+            stopped = is_stopped(progress, turn)
+            step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
+            # A member that is not alive has a reason of its own.
+            is_explained = drain_waits(progress) or not liveness.is_alive(turn.node)
+            yield step if is_explained else _with_silence(step, turn.node, now_ms)
 
 
 def _in_maintenance(snapshot: RolloutSnapshot, now_ms: int) -> Iterator[Blocker]:
@@ -284,6 +304,18 @@ def _unhealthy(
             is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)
             is_normal = is_sampling and _responds(member, liveness)
             yield reasons.sampling(blocker) if is_normal and not has_paused else blocker
+
+
+def _with_outage(
+    snapshot: RolloutSnapshot, failing: Blocker, now_ms: int, liveness: Liveness
+) -> Blocker:
+    """Return a member's blocker, marked as an outage if it fails while a turn does not end."""
+    rollout, member = snapshot.record.rollout, snapshot.members[failing.subject]
+    if failing.code is reasons.unhealthy_before.code or rollout.pause is not None:
+        return failing
+    is_due = serves_nobody(member) and now_ms >= outage_at_ms(rollout, member)
+    is_outage = is_due and rollout.kind.can_be_rolled_back and turn_steps(snapshot, liveness)
+    return reasons.unhealthy_in_turn(failing, rollout) if is_outage else failing
 
 
 def _failing_after_upgrade(

@@ -9,7 +9,7 @@ from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.schema_bake import schema_deadlines_ms
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
-from peerupgrade.core.rollout.bystanders import failed_bystanders
+from peerupgrade.core.rollout.bystanders import failed_bystanders, outage_at_ms
 from peerupgrade.core.rollout.ending import nodes_to_return
 from peerupgrade.core.rollout.gathering import gathers_until_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
@@ -48,17 +48,16 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
         moments += [node.expected_until_ms for node in nodes_to_return(snapshot, now_ms)]
         moments += [stage_ends_at_ms(snapshot), probation_ends_at_ms(record)]
         moments.append(gathers_until_ms(snapshot))
-        moments += [
-            judged_at_ms(record.rollout, member) for member, _ in failed_after_upgrade(snapshot)
-        ]
+        for member, _ in failed_after_upgrade(snapshot):
+            moments.append(judged_at_ms(record.rollout, member))
+            moments.append(recovers_until_ms(member, record.rollout.turn_ended_at_ms))
         restored = (
             snapshot.members.get(turn.node) for turn in record.rollout.turns if turn.restores
         )
         moments += [returns_until_ms(record, member) for member in restored if member]
-        moments += [
-            recovers_until_ms(snapshot.members[name], record.rollout.turn_ended_at_ms)
-            for name in failed_bystanders(snapshot)
-        ]
+        for member in map(snapshot.members.__getitem__, failed_bystanders(snapshot)):
+            moments.append(recovers_until_ms(member, record.rollout.turn_ended_at_ms))
+            moments.append(outage_at_ms(record.rollout, member))
     if not snapshot.verified:
         moments += [member.lease_until_ms for member in snapshot.members.values()]
     return min((moment for moment in moments if moment > now_ms), default=None)

@@ -17,6 +17,7 @@ class _OwnProfile(Profile, frozen=True, kw_only=True):
     """The defaults of this release, where `Profile` has those of the oldest one."""
 
     highest_level: int = HIGHEST_LEVEL
+    has_own_program: bool = True  # False for an agent, whose program runs beside it
 
 
 class NodeConfig(_OwnProfile, frozen=True):
@@ -46,7 +47,6 @@ class NodeConfig(_OwnProfile, frozen=True):
     store: str = ""  # where the store is, without secrets, as in the persisted state
     # Whether no node can have persisted state of this cluster, so a new record needs no quarantine.
     is_new_cluster: bool = False
-    has_own_program: bool = True  # False for an agent, whose program runs beside it
     continues: bool = False  # whether an agent has replaced another one in the same process
     # Whether the store is embedded, and was stopped in order before this start.
     is_store_intact: bool = False

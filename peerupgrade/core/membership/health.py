@@ -37,6 +37,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.probing import Probing
+from peerupgrade.core.model.rollout import TurnState, TurnStep
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
@@ -86,6 +87,8 @@ class Prober:
     _reported_s: float = 0.0
     _judged: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # the result of the checks
     _is_drained: bool = False  # for a planned stop of its agent
+    _failures_in_turn: int = 0  # consecutive ones, since the node has left service for its turn
+    _down_in: str = ""  # see `Health`
 
     @property
     def wait_s(self) -> float | None:
@@ -143,7 +146,33 @@ class Prober:
         self._has_answered = self._has_answered or not error
         self._add_answer(probing, passed=not error)
         self._update_probe_state(probing, error)
-        return [self.timers.set(Timer.HEALTH, now + probing.interval_s), *self._report_change(now)]
+        self._note_downtime(probing, failed=bool(error))
+        timer = self.timers.set(Timer.HEALTH, now + probing.interval_s)
+        return [timer, *self._report_change(now), *self._save_verdict(failed=bool(error))]
+
+    def _note_downtime(self, probing: Probing, *, failed: bool) -> None:
+        """Note a turn in which the program was down for long enough that its peers would notice."""
+        progress = self.membership.disk.newest.turn_progress
+        # A program that is being drained may fail its probes on purpose, and still serve its peers.
+        if not failed or progress is None or progress.is_over or progress.step is TurnStep.DRAIN:
+            self._failures_in_turn = 0
+            return
+        self._failures_in_turn += 1
+        if self._failures_in_turn > probing.failures:
+            self._down_in = progress.turn
+
+    def _save_verdict(self, *, failed: bool) -> list[Effect]:
+        """Note on disk whether the probes fail even before the node has a new release (R46)."""
+        own, state = self.membership, self.membership.persisted_state
+        passes = self._probe_state is HealthState.HEALTHY
+        is_in_turn = state.turn_progress and state.turn_progress.state is not TurnState.ENDED
+        if own.operating is None or own.saving or is_in_turn:
+            return []
+        # mutant: R46 new
+        is_excused = failed and own.config.installed <= own.operating
+        if not (passes or is_excused) or state.trusts_probes == passes:
+            return []
+        return own.disk.save(replace(state, trusts_probes=passes))
 
     def _add_answer(self, probing: Probing, *, passed: bool) -> None:
         """Add the result of a probe to the sliding window that detects a flapping program.
@@ -285,7 +314,8 @@ class Prober:
         # A bake time counts only while the program is healthy (R50).
         required |= self.membership.config.bake_ms > 0
         unhealthy = [result for result in results if result[0] is HealthState.UNHEALTHY]
-        return Health(state, note, required, self.restarts, unhealthy == [self._judged])
+        by_checks = unhealthy == [self._judged]
+        return Health(state, note, required, self.restarts, by_checks, self._down_in)
 
     def _report_change(self, now: float) -> list[Effect]:
         known, health = self.membership.health, self._current_health(now)

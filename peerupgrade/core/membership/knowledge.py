@@ -25,7 +25,7 @@ from peerupgrade.core.membership.registration import (
     NodeFacts,
     Registration,
 )
-from peerupgrade.core.membership.reports import reported_health
+from peerupgrade.core.membership.reports import reported_health, required_if_new
 from peerupgrade.core.membership.switching import (
     OperatingState,
     incompatibility,
@@ -302,13 +302,14 @@ class Membership:
     @property
     def facts(self) -> NodeFacts:
         """What the store is to be told about this node."""
+        health = required_if_new(self.config, self.health, self.persisted_state, self.process)
         return NodeFacts(
             self.config,
             self.persisted_state,
             self.operating,
             self._is_draining,
             self.failure or self.switch.running or self.contracted or self.uncontracted,
-            reported_health(self.config, self.health, self.view.record if self.view else None),
+            reported_health(self.config, health, self.view.record if self.view else None),
             self.preparation,
             self.epoch_seen,
             self.switch,

@@ -91,6 +91,8 @@ class Persistence:
         """
         token = f"{self.rng.getrandbits(128):032x}"
         state = self.newest
+        if not state.token:  # a new disk, so no probe has failed here yet
+            state = replace(state, trusts_probes=True)
         earlier = _with_earlier(state, state.admitted_token)
         return self.save(replace(state, token=token, earlier_tokens=earlier, confirmed=confirmed))
 

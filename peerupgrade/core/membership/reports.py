@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import PersistedState
@@ -86,6 +87,27 @@ def acknowledged_revision(
     if known is not None and known.revision >= due:  # mutant: R36e
         return max(reported.acknowledged_revision, due)
     return reported.acknowledged_revision
+
+
+def required_if_new(
+    config: NodeConfig, health: Health | None, saved: PersistedState, process: ProcessReport
+) -> Health | None:
+    """Return the program's health, marked as required if it has a new release by hand (R46).
+
+    A rollout judges the releases that it installs, and an operator can overrule that with a skip.
+    """
+    # mutant: R46 before
+    if health is None or health.required or not saved.trusts_probes:
+        return health
+    record, turn = saved.record, saved.turn_progress
+    if turn is not None and turn.version == config.installed and not turn.kind.keeps_version:
+        return health
+    if process.startup_need is not None:  # it may fail its probes until the version rises (R68)
+        return health
+    # The version from which a downgrade has just come is not new.
+    known = (record.downgraded_from or record.acting) if record is not None else None
+    is_new = known is None or config.installed > known  # mutant: R46 hand
+    return replace(health, required=True) if is_new else health
 
 
 def reported_health(

@@ -55,6 +55,9 @@ class PersistedState(Struct, frozen=True):
     owed_from: Annotated[Version | None, levels.ANY] = None
     # The oldest release that it was admitted with, since it last missed a raise (R70).
     oldest_release: Annotated[Version | None, levels.ANY] = None
+    # Whether a failing probe counts against a new release (R46). It does not if it has failed with
+    # the old release and not passed since, or if that is unknown, as in older releases.
+    trusts_probes: Annotated[bool, levels.ANY] = False
 
 
 class Requester(StrEnum):

@@ -48,6 +48,8 @@ class Health(Struct, frozen=True):
         required: Whether the acting version may rise only while the program is healthy (R33).
         restarts: The number of unexpected exits since its agent was started.
         by_checks: Whether only a measurement makes it unhealthy, so that it may serve most clients.
+        down_in: The latest turn in which the program failed its probes for so long that a peer
+            which depends on it must have become unhealthy (R77); "" if there is none.
     """
 
     state: HealthState
@@ -55,6 +57,7 @@ class Health(Struct, frozen=True):
     required: bool = False
     restarts: int = 0
     by_checks: Annotated[bool, levels.ANY] = False
+    down_in: Annotated[str, levels.ANY] = ""
 
     @property
     def waits_for(self) -> HealthWait | None:
@@ -129,6 +132,8 @@ class Profile(Struct, frozen=True, kw_only=True):
     # Whether a platform replaces it, not a rollout. Its program serves even unconfirmed (R53).
     ephemeral: Annotated[bool, levels.ANY] = False
     observes: Annotated[bool, levels.ANY] = False  # whether it must not cause a raise (R54)
+    # Whether the node is embedded in its program, so that neither can run without the other.
+    has_own_program: Annotated[bool, levels.ANY] = False
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

@@ -219,6 +219,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             downgrades, and after a master of an older release has dropped it.
         failing_before: The members whose failed requests and crashes are not blamed on the new
             release (R69), for the same reasons as in `excused`. It is None at the same times.
+        others_coped: Whether the other members stayed healthy in every turn whose program was seen
+            to be down (R77). It is None until such a turn has been completed.
     """
 
     id: str
@@ -250,6 +252,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     continues: Annotated[str, levels.ANY] = ""
     last_good: Annotated[Version | None, levels.ANY] = None
     failing_before: Annotated[tuple[str, ...] | None, levels.ANY] = None
+    others_coped: Annotated[bool | None, levels.ANY] = None
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -381,6 +384,7 @@ class EndedRollout(Struct, frozen=True):
         given_up: The releases that this rollout or earlier ones have given up; see `good_release`.
         was_held: Whether a hold has kept the cluster from rising to such a release. If that hold is
             gone, an operator has ended it, and the master sets no other.
+        others_coped: As in `Rollout`. If this rollout has shown nothing, it is that of the last.
     """
 
     id: str
@@ -401,6 +405,7 @@ class EndedRollout(Struct, frozen=True):
     last_good: Annotated[Version | None, levels.ANY] = None
     given_up: Annotated[tuple[Version, ...], levels.ANY] = ()
     was_held: Annotated[bool, levels.ANY] = False
+    others_coped: Annotated[bool | None, levels.ANY] = None
 
     @property
     def kind(self) -> RolloutKind:

@@ -111,6 +111,8 @@ class Blocker(Struct, frozen=True, gc=False):
         advises_waiting: Whether the action already tells the operator to wait first.
         offers: The commands in `action`. Whoever replaces that text must replace these, too.
         is_away: Whether the member's node was stopped, or has gone out of service in order.
+        is_outage: Whether programs may be down until an operator acts, so that the notification
+            does not wait for its usual delay.
     """
 
     code: Code
@@ -124,6 +126,7 @@ class Blocker(Struct, frozen=True, gc=False):
     advises_waiting: bool = False
     offers: Offer = Offer.NONE
     is_away: bool = False
+    is_outage: bool = False
 
     @property
     def remedy(self) -> str:

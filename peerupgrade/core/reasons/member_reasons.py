@@ -297,16 +297,23 @@ def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""
     assert member.health is not None
     remedy = f"fix the program or its release on {member.id}"
+    turn = member.turn_progress
     is_starting, offers = member.health.state is HealthState.UNKNOWN, Offer.NONE
     if is_starting:
         remedy = f"wait: a program counts as started after it has run for a while; or {remedy}"
-    elif member.turn_progress is not None and member.turn_progress.before < member.installed:
+    elif turn is not None and turn.before < turn.version == member.installed:
         is_active = member.operating == member.installed
         goal = "the version before" if is_active else "the last good release"
         remedy += (
             f"; or return to {goal}: peerupgrade {'rollback' if is_active else ABORT_ROLLBACK}"
         )
         offers = Offer.NONE if is_active else Offer.ROLLBACK
+    elif member.operating is not None and member.operating < member.installed:
+        remedy += (
+            "; if only its probe is wrong, correct or remove that, and restart the node; to go"
+            f" back: peerupgrade hold --reason rollback, install {member.operating} on all nodes"
+            " again, and then: peerupgrade release"
+        )
     return Blocker(
         program_unhealthy.code,
         member.id,

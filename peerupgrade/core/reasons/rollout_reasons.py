@@ -29,10 +29,11 @@ _WAIT = "no action needed"
 
 
 @reason("Wait.", Trait.IN_PROGRESS, code="rollout")
-def under_way(rollout: Rollout, left: str) -> Blocker:
+def under_way(rollout: Rollout, left: str, *, has_stopped: bool = False) -> Blocker:
     """A rollout is in progress.
 
-    `left` names the members that it still has to upgrade or roll back.
+    `left` names the members that it still has to upgrade or roll back. `has_stopped` says that it
+    waits for a node that has not come back from its restart.
     """
     remedy = how_to_end(rollout)
     match rollout.phase:
@@ -50,7 +51,7 @@ def under_way(rollout: Rollout, left: str) -> Blocker:
         case RolloutPhase.PREPARING:
             state = "is being prepared, and has changed nothing yet"
         case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
-            state = "is running"
+            state = "has stopped" if has_stopped else "is running"
     return Blocker(
         under_way.code,
         "",
@@ -363,6 +364,25 @@ def silent(step: Blocker, name: str) -> Blocker:
     return replace(step, action=action, is_overdue=True)
 
 
+def not_restarted(member: Member, progress: TurnProgress, rollout: Rollout) -> Blocker:
+    """Return the blocker for an embedded node that has not come back from its restart."""
+    name, good = member.id, rollout.last_good or progress.before
+    good = progress.version if progress.is_restoring else good
+    repair = f"install {good} on {name} by hand, and start it"
+    if rollout.phase is not RolloutPhase.ROLLING_BACK and rollout.kind.can_be_rolled_back:
+        repair = f"run peerupgrade {abort_command(rollout)}, then {repair}"
+    return Blocker(
+        member_down.code,
+        name,
+        member.seen_at_ms,
+        f"{name} has not come back from its restart into {progress.version}, and nothing can roll"
+        " it back, because its own program runs its steps",
+        f"read the log of {name}; if it only starts slowly, the rollout goes on by itself; if it"
+        f" crashes: {repair}; if its machine is gone for good, exclude it",
+        is_outage=True,
+    )
+
+
 @reason("Do it. If the node is an agent, then send it SIGHUP.", Trait.STOPPED_STEP)
 def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade waits for an operator to install or restart by hand."""
@@ -468,7 +488,7 @@ def _down(member: Member, evidence: str) -> Blocker:
 
 @reason("Start it.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
 def member_down(member: Member, state: str) -> Blocker:
-    """A member that waits for its upgrade is down.
+    """A member that waits for its upgrade is down, or has not come back from its restart.
 
     `state` is "is down" or "is unreachable".
     """
@@ -548,6 +568,22 @@ def unhealthy_beside(member: Member, rollout: Rollout, disturbed: Mapping[str, s
     action += f"; or leave it out: upgrade skip {member.id}"
     evidence, since_ms = bystander_text(member, rollout, disturbed), member.health_since_ms
     return Blocker(unhealthy_beside.code, member.id, since_ms, evidence, action, offers=offers)
+
+
+def unhealthy_in_turn(unhealthy: Blocker, rollout: Rollout) -> Blocker:
+    """Return a member's blocker about its health, if the rollout cannot judge it during a turn."""
+    nodes = names_in_prose([turn.node for turn in rollout.turns])
+    evidence = (
+        f"{unhealthy.evidence}; the rollout waits for {nodes}, because some programs are unhealthy"
+        " whenever a peer is down"
+    )
+    action = (
+        f"if yours is not, or if clients get errors from {rollout.version}, end the outage:"
+        f" peerupgrade {abort_command(rollout)} --now; otherwise wait"
+    )
+    return replace(
+        unhealthy, evidence=evidence, action=action, offers=Offer.ROLLBACK, is_outage=True
+    )
 
 
 def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str) -> Blocker:

@@ -6,6 +6,13 @@ unhealthy nodes first, which would push such a release through. So the master no
 turn which members are not healthy. Any other member that still has its old release is a bystander,
 and its failure counts against the new release.
 
+Some programs are unhealthy for as long as a peer is down, which looks just like a release that has
+broken all nodes. So bystanders are judged only between turns, unless earlier turns have shown that
+this program is not of that kind (R77). A turn shows that if its node has failed more probes in a
+row than make a program unhealthy, and the others have stayed healthy. A quicker restart shows
+nothing, because their probes may have missed it. One turn with the opposite result outweighs all
+others of its rollout and of the next, because the program may depend on only some of its nodes.
+
 Only upgrades have bystanders. Operators restart or downgrade because they expect nodes to fail.
 """
 
@@ -20,9 +27,9 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import RolloutRecord
-from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import Service, is_unhealthy, service_of
+from peerupgrade.core.model.service import Service, is_in_doubt, is_unhealthy, service_of
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, once_for_each
 from peerupgrade.core.raising.undisturbed import blamed_members, disturbed_members
 from peerupgrade.core.rollout.members import (
@@ -31,10 +38,14 @@ from peerupgrade.core.rollout.members import (
     names_in_maintenance,
     names_in_turn,
     pending_names,
+    running_turns,
     takes_part,
     unhealthy_names,
     upgraded_names,
 )
+from peerupgrade.core.rollout.turns import turn_progress
+
+_OUTAGE_MS = 20_000  # programs may need a moment to replace a node, as by electing a new leader
 
 
 def excuse(rollout: Rollout, names: Collection[str]) -> Rollout:
@@ -64,6 +75,56 @@ def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollou
 
 def _has_just_failed(member: Member) -> bool:
     return member.process.has_just_failed
+
+
+def note_how_others_coped(
+    snapshot: RolloutSnapshot, rollout: Rollout, ended: Collection[Turn]
+) -> Rollout:
+    """Return the rollout with what the turns that end now have shown about the other members."""
+    began_ms = [  # mutant: R77 seen
+        turn.at_ms
+        for turn in ended
+        if not (turn.abandoned or turn.restores)  # a bad release may have caused the failures
+        and (member := snapshot.members.get(turn.node)) is not None
+        and member.health is not None
+        and member.health.down_in == turn.id
+    ]
+    if not began_ms or rollout.others_coped is False:  # mutant: R77 once
+        return rollout
+    shaken = groups.names_where(snapshot, _was_shaken, min(began_ms))
+    ignored = names_in_turn(snapshot).union(rollout.excused or (), rollout.skipped)
+    if not groups.names_where(snapshot, _is_monitored) - ignored:
+        return rollout
+    return replace(rollout, others_coped=shaken <= ignored)  # mutant: R77 coped
+
+
+def _was_shaken(since_ms: int, member: Member) -> bool:
+    return _is_monitored(member) and (is_in_doubt(member) or member.health_since_ms > since_ms)
+
+
+def _is_monitored(member: Member) -> bool:
+    return member.health is not None and takes_part(member)
+
+
+def others_cope(record: RolloutRecord) -> bool | None:
+    """Return whether the members stay healthy while one is down; None if no turn has shown it."""
+    rollouts = (record.rollout, record.rollout_end, record.task_end)
+    shown = {rollout.others_coped for rollout in rollouts if rollout is not None}
+    return False not in shown if shown - {None} else None
+
+
+def outage_at_ms(rollout: Rollout, bystander: Member) -> int:
+    """Return from when the failure of a bystander during a turn is no passing trouble."""
+    began_ms = min((turn.at_ms for turn in rollout.turns), default=0)
+    return max(bystander.health_since_ms, began_ms) + _OUTAGE_MS
+
+
+def turn_steps(snapshot: RolloutSnapshot, liveness: Liveness) -> set[TurnStep]:
+    """Return the steps that the living members have reached in their turns."""
+    running = running_turns(snapshot, liveness)
+    turns = (turn for turn in snapshot.record.rollout.turns if turn.node in running)
+    reports = (turn_progress(snapshot.members.get(turn.node), turn) for turn in turns)
+    return {TurnStep.DRAIN if progress is None else progress.step for progress in reports}
 
 
 def overrule_disturbances(snapshot: Snapshot, rollout: Rollout) -> Rollout:

@@ -185,6 +185,9 @@ def _with_remains(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
 def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     record = snapshot.record
     end = EndedRollout.of(rollout, now_ms, all_left_out=_are_all_left_out(snapshot, rollout))
+    earlier = record.task_end if rollout.kind.keeps_versions else record.rollout_end
+    if end.others_coped is None and earlier is not None:
+        end = replace(end, others_coped=earlier.others_coped)
     if not rollout.kind.keeps_versions:
         end = replace(end, given_up=given_up_after(snapshot, rollout))
         if end.has_succeeded and held_release(record) == rollout.version:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-
 from msgspec.structs import replace
 
 from peerupgrade.core.liveness.verdicts import Liveness, failed_names
@@ -23,6 +21,9 @@ from peerupgrade.core.rollout.bystanders import (
     failed_bystanders,
     has_other_explanation,
     is_old_release_down,
+    others_cope,
+    outage_at_ms,
+    turn_steps,
 )
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
@@ -37,7 +38,6 @@ from peerupgrade.core.rollout.members import (
     is_rolling_back,
     names_in_maintenance,
     pending_names,
-    running_turns,
     upgraded_names,
 )
 from peerupgrade.core.rollout.preparation import is_available
@@ -56,7 +56,7 @@ _TRY_RELEASE = (TurnStep.RESTART, TurnStep.VERIFY, TurnStep.RETURN)
 def handle_unhealthy(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Decision | None:
     """Return the master's decision about unhealthy or dead members, if one is due."""
     return (
-        _handle_failed_after_upgrade(snapshot, now_ms, failed_names(snapshot, liveness))
+        _handle_failed_after_upgrade(snapshot, now_ms, liveness)
         or _handle_failed_bystander(snapshot, now_ms, liveness)
         or _go_on_going_back(snapshot, now_ms, liveness)
     )
@@ -93,22 +93,32 @@ def handle_failed_step(
 
 
 def _handle_failed_after_upgrade(
-    snapshot: RolloutSnapshot, now_ms: int, failed: Collection[str]
+    snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
 ) -> Decision | None:
     """Return the decision to roll back or pause, because an upgraded member has failed.
 
-    A member has failed if it has been unhealthy for a while, or is in `failed`, the members that
-    have been down for a while. The result is None if no new decision is needed.
+    A member has failed if it has been unhealthy or down for a while. The result is None if no new
+    decision is needed.
     """
-    record = snapshot.record
+    record, failed = snapshot.record, failed_names(snapshot, liveness)
     rollout = record.rollout
     if rollout.kind is RolloutKind.DOWNGRADE and (rollout.turns or awaiting_repair(snapshot)):
         return None  # the newer release may be what makes the older one fail
     on_probation = rollout.phase is RolloutPhase.PROBATION
+
+    def misses_peer(member: Member) -> bool:
+        """True if such programs are unhealthy whenever a peer is down, and one is or just was."""
+        if others_cope(record) is not False or not is_unhealthy(member):  # mutant: R77 upgraded
+            return False
+        is_recovering = now_ms < recovers_until_ms(member, rollout.turn_ended_at_ms)
+        return is_recovering or bool(turn_steps(snapshot, liveness))
+
     troubled = [  # mutant: turn moment
         (member, why)
         for member, why in failed_after_upgrade(snapshot, failed)
-        if member.id in failed or on_probation or now_ms >= judged_at_ms(rollout, member)
+        if member.id in failed
+        or on_probation
+        or (now_ms >= judged_at_ms(rollout, member) and not misses_peer(member))
     ]
     if not troubled or not rollout.phase.goes_forward:
         return None
@@ -127,25 +137,32 @@ def _handle_failed_bystander(
     """Return the decision to roll back or pause, because an old node fails beside new ones (R65).
 
     Some programs are unhealthy for as long as a peer is down. So the time to recover begins only
-    when the running turns have ended. No further turn begins meanwhile.
+    when the running turns have ended, unless this program is known to be of another kind (R77). No
+    further turn begins meanwhile.
     """
     record = snapshot.record
     rollout, names = record.rollout, failed_bystanders(snapshot)
-    if not names or not rollout.phase.goes_forward or running_turns(snapshot, liveness):
+    if not names or not rollout.phase.goes_forward:
         return None
-    failed = [
-        member
-        for member in groups.by_name(snapshot, names)
-        if now_ms >= recovers_until_ms(member, rollout.turn_ended_at_ms)
-    ]
-    if not failed or not upgraded_names(snapshot):
+    members, steps = groups.by_name(snapshot, names), turn_steps(snapshot, liveness)
+    if not steps:
+        from_ms = rollout.turn_ended_at_ms
+        failed = [one for one in members if now_ms >= recovers_until_ms(one, from_ms)]
+    elif others_cope(record):  # mutant: R77, R77 guess
+        unhealthy = filter(is_unhealthy, members)  # the evidence is only about probes
+        failed = [one for one in unhealthy if now_ms >= outage_at_ms(rollout, one)]
+    else:
+        return None
+    has_release = upgraded_names(snapshot) or steps - {TurnStep.DRAIN, TurnStep.LEAVE}
+    if not failed or not has_release:
         return None
     member = min(failed, key=lambda member: has_other_explanation(rollout, member))
     why, rollback = bystander_text(member, rollout, blamed_members(snapshot)), None
     # Rolling back one node is no choice here, because nothing tells which has done the harm.
     wants_rollback = rollout.strategy.on_unhealthy is OnUnhealthy.ALL
     if wants_rollback and not has_other_explanation(rollout, member):
-        rollback = _roll_back(snapshot, rollout, member, why)
+        # A step that waits for the broken release would prolong the outage until its time limit.
+        rollback = _roll_back(snapshot, rollout, member, why, now=steps.issubset(_TRY_RELEASE))
     if rollback is not None or rollout.pause is not None:
         return rollback
     return paused_by(record, rollout, member.id, why, now_ms)
@@ -191,13 +208,13 @@ def _go_on_going_back(
 
 
 def _roll_back(
-    snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str
+    snapshot: FormedSnapshot, rollout: Rollout, member: Member, why: str, *, now: bool = False
 ) -> Decision | None:
     """Return the decision to roll back a failed member, or all upgraded members; or None.
 
     The rollout's option `on_unhealthy` chooses between the two. The result is None if that option
     asks for a pause instead, or if no rollback is possible, as after the acting version has risen.
-    `why` describes the failure, for the cluster's history.
+    `why` describes the failure, for the cluster's history. With `now`, running steps are ended.
     """
     record, wanted = snapshot.record, rollout.strategy.on_unhealthy
     if not rollout.kind.can_be_rolled_back:
@@ -206,7 +223,7 @@ def _roll_back(
     if is_too_late(record, rollout):
         return None
     if wanted is OnUnhealthy.ALL:
-        back = replace(roll_back_all(snapshot, rollout), cause=why)
+        back = replace(roll_back_all(snapshot, rollout, now=now), cause=why)
         return changed(DecisionKind.ROLLOUT_ADJUSTED, record, back, why + RollbackScope.ALL)
     if wanted is OnUnhealthy.NODE:
         back = _leave_out(snapshot, rollout, member.id, restores=True)

@@ -42,6 +42,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.preparation import due_to_prepare, is_available
 from peerupgrade.core.rollout.timing import may_begin_at_ms, recovers_until_ms, soaks_until_ms
+from peerupgrade.core.rollout.turns import is_lost_in_restart
 
 
 def next_members(
@@ -142,6 +143,10 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     rollout, floor = record.rollout, record.floor
     # mutant: S25
     upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(snapshot, liveness)
+    silent = filter(None, map(rollout.turn_of, liveness.verdicts.keys() - rollout.skipped_set))
+    # mutant: R77 silent
+    if any(is_lost_in_restart(snapshot.members.get(turn.node), turn, liveness) for turn in silent):
+        upgrades_allowed = False
     in_maintenance = names_in_maintenance(snapshot)  # mutant: turn maintenance
     up = (  # mutant: R37 turn
         member

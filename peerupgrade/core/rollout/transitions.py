@@ -32,7 +32,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
-from peerupgrade.core.rollout.bystanders import note_earlier_failures
+from peerupgrade.core.rollout.bystanders import note_earlier_failures, note_how_others_coped
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
     replace_turn,
@@ -177,7 +177,7 @@ def _prepare(
     return changed(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
 
 
-def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return the decision that removes finished node upgrades from the rollout, if any.
 
     Only upgrades that were completed without a retry count for the estimate of the rollout's
@@ -195,7 +195,7 @@ def _end_turns(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
     ]
     if not over:
         return None
-    rollout = _note_given_up(rollout, over, gone)
+    rollout = note_how_others_coped(snapshot, _note_given_up(rollout, over, gone), over)
     names = {turn.node for turn in over}
     completed = (turn for turn in over if not turn.abandoned and turn.node in members)
     done = [turn for turn in completed if turn.attempt == 1]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peerupgrade.base.wording.sentences import explained
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.model.events import EventName
@@ -12,6 +13,7 @@ from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
 
 _STOPPED = (TurnState.FAILED, TurnState.UNKNOWN)
+_ENDS_PROCESS = (TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)
 _NOTE_CHARS_MAX = 500
 _OUTCOMES = {
     StepOutcome.DONE: "is done",
@@ -68,6 +70,20 @@ def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
     if progress is None or progress.state not in _STOPPED:
         return False
     return progress.attempt >= turn.attempt and not progress.is_abandoned(turn)
+
+
+def is_lost_in_restart(member: Member | None, turn: Turn, liveness: Liveness) -> bool:
+    """True if an embedded node has fallen silent while its process was replaced.
+
+    Its release crashes before it starts the node, or it starts slowly. Nothing tells the two apart,
+    so a rollout only waits, and goes on if the node comes back.
+    """
+    progress = turn_progress(member, turn)
+    if member is None or progress is None or not member.has_own_program:
+        return False
+    is_replaced = progress.step in _ENDS_PROCESS and progress.state is TurnState.RUNNING
+    is_silent = liveness.of(member.id) in (Verdict.STOPPED, Verdict.DOWN)
+    return is_replaced and is_silent and not turn.kind.keeps_version
 
 
 def drain_waits(progress: TurnProgress) -> bool:
