@@ -6,6 +6,7 @@ To play other seeds, and read the story of each that fails:
 """
 
 import os
+from random import Random
 
 import pytest
 
@@ -14,6 +15,7 @@ from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.series import Series
+from peerupgrade.lab.sim.releases.unattended import Unattended
 from peerupgrade.lab.sim.seed_plan import child
 
 MANY = range(*map(int, os.environ.get("TESTS_SERIES", "0:300").split(":")))
@@ -69,6 +71,11 @@ def test_series_that_have_failed_before(seed, what):
 @pytest.mark.parametrize("seed", [880305, 880329, 880419, 881742, 96101039])
 def test_the_account_allows_for_undone_takeovers_and_for_skips(seed):
     check(seed)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_way_back_needs_no_operator(seed):
+    Unattended(Random(seed), Coverage()).play()
 
 
 def is_noticed(problem, first):

@@ -95,10 +95,8 @@ class Clients:
             if name in ended.skipped or machine.node is None:
                 continue
             process = world.programs.process_on(machine)
-            if process and not (
-                process.is_whole and world.versions[process.release] == ended.version
-            ):
-                require(f"S50: --wait exits with 0, and {name} does not run the whole release")
+            if process and world.versions[process.release] != ended.version:
+                require(f"S50: --wait exits with 0, and {name} does not run the release")
             has_switched = machine.node.membership.operating in (None, ended.version)
             if not (has_switched or record.hold or ended.skipped):
                 require(f"S50: --wait exits with 0, and {name} has not switched")

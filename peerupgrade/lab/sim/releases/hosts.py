@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import StrEnum
 from functools import partial
 
 from msgspec.structs import replace
@@ -26,11 +27,35 @@ _STEP_S = (0.05, 0.6)
 _REBOOT_S = 2.0
 
 
+class Source(StrEnum):
+    """The state of the server that releases are downloaded from."""
+
+    UP = "is up"
+    SLOW = "is slow"
+    GONE = "is gone"
+    HANGS = "hangs"
+
+    @property
+    def is_lost(self) -> bool:
+        """True if every download fails."""
+        return self in (Source.GONE, Source.HANGS)
+
+
+_DOWNLOAD_S = {Source.SLOW: 35.0, Source.HANGS: 600.0}  # the default time limit of a step
+
+
 @dataclass(slots=True)
 class Hosts(World):
-    """A world in which each machine has an agent and a program behind a load balancer."""
+    """A world in which each machine has an agent and a program behind a load balancer.
+
+    Attributes:
+        downloads: The releases that machines with a prepare step have on their disks.
+    """
 
     programs: Programs = field(init=False)
+    source: Source = Source.UP
+    downloads: set[tuple[str, int]] = field(default_factory=set)
+    _preparing: dict[str, effects.TurnStepOrder] = field(default_factory=dict)
     _has_broken_install: bool = False
     _endings: dict[tuple[str, str, int], list[Ending]] = field(default_factory=dict)
 
@@ -50,6 +75,13 @@ class Hosts(World):
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Run steps and checks against the programs, and everything else as in any world."""
         match effect:
+            case effects.RunTurnStep(order) if order.progress.step is TurnStep.PREPARE:
+                self._preparing[machine.name] = order
+                end = partial(self._end_download, machine, order, fails=self.source.is_lost)
+                self.act_later(machine, _DOWNLOAD_S.get(self.source, 0.3), end)
+            case effects.StopTurnStep(note) if stopped := self._preparing.pop(machine.name, None):
+                ended = inputs.TurnStepEnded(stopped, StepOutcome.FAILED, note)
+                self.feed_later(machine, 0.0, ended)
             case effects.RunTurnStep(order):
                 if not order.check_only:
                     self._begin_step(machine, order)
@@ -67,7 +99,22 @@ class Hosts(World):
             case _:
                 World.perform(self, machine, effect)
 
+    def _end_download(self, machine: Machine, order: effects.TurnStepOrder, *, fails: bool) -> None:
+        if self._preparing.get(machine.name) is order:
+            del self._preparing[machine.name]
+            if not fails:
+                self.downloads.add((machine.name, self.versions.index(order.progress.version)))
+            outcome = StepOutcome.FAILED if fails else StepOutcome.DONE
+            self.feed(machine, inputs.TurnStepEnded(order, outcome))
+
+    def _lacks(self, machine: Machine, progress: TurnProgress) -> bool:
+        wanted = (machine.name, self.versions.index(progress.version))
+        return machine.name in self.config.prepares and wanted not in self.downloads
+
     def _begin_step(self, machine: Machine, order: effects.TurnStepOrder) -> None:
+        is_lost = order.progress.step is TurnStep.DRAIN and self._lacks(machine, order.progress)
+        if is_lost and self.programs.serves(machine):
+            require(f"S63: {machine.name} works, and is drained for a release that it lacks")
         self.observe(self, StepBegins(machine, order))
         if order.progress.step is TurnStep.INSTALL:
             endings = self._endings_of(machine, order.progress)
@@ -122,6 +169,9 @@ class Hosts(World):
         """Install in two parts, of which the first changes the version, as `git checkout` does."""
         machine.version = self.versions.index(progress.version)
         flaw = self.programs.flaw_on(machine)
+        if self._lacks(machine, progress):
+            self.programs.half_installed.add(machine.name)
+            return False
         if self._has_broken_install or flaw not in (Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS):
             self.programs.half_installed.discard(machine.name)
             if flaw is Flaw.RESTARTS_AGENT:

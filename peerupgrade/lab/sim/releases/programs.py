@@ -10,6 +10,7 @@ from math import inf
 
 from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, ProgramState
 from peerupgrade.core.model.member import NOTHING_SEEN, ProcessReport
+from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.program_runner import ProgramRunner
 
@@ -60,13 +61,11 @@ class Process:
     """One start of a program.
 
     Attributes:
-        is_whole: Whether its installation was complete. Half a release passes its probes.
         crashed_s: When this release first crashed here. Nobody can rely on it after that.
     """
 
     release: int
     flaw: Flaw
-    is_whole: bool
     started_s: float
     life: int
     crashed_s: float = inf
@@ -116,9 +115,10 @@ class Programs(ProgramRunner):
 
     def launch(self, machine: Machine, crashed_s: float = inf) -> None:
         """Start the release on a machine's disk in place of the one that runs."""
-        flaw, is_whole = self.flaw_on(machine), machine.name not in self.half_installed
-        now_s = self.world.agenda.now_s
-        process = Process(machine.version, flaw, is_whole, now_s, machine.life, crashed_s)
+        if machine.name in self.half_installed:
+            require(f"S63: {machine.name} starts half a release")
+        flaw, now_s = self.flaw_on(machine), self.world.agenda.now_s
+        process = Process(machine.version, flaw, now_s, machine.life, crashed_s)
         self._processes[machine.name] = process
         self._first_started_s.setdefault(process.release, now_s)
         self._tell(machine, ProgramState.STARTED)
@@ -128,7 +128,10 @@ class Programs(ProgramRunner):
 
     def _crash(self, machine: Machine, process: Process) -> None:
         def restart() -> None:
-            if self.process_on(machine) is process:
+            is_away = machine.node is not None and machine.node.membership.is_in_upgrade
+            # In its node's turn, an agent starts no program before the restart step.
+            is_too_early = is_away and machine.name in self.half_installed
+            if self.process_on(machine) is process and not is_too_early:
                 self.launch(machine, process.crashed_s)
 
         if self.process_on(machine) is process:

@@ -171,10 +171,7 @@ class ScenarioRun(Script):
                 self._lose_host(victim)
             case Mishap.STORE_DOWN:
                 self._wait(self._rng.uniform(0.0, 25.0))
-                world.store.up = False
-                self._wait(4.0)
-                world.store.restart()
-                world.network.resubscribe(*self._machines)
+                self._restart_store()
             case Mishap.LOST_WRITES:
                 self._lose_writes()
             case Mishap.HOLD:

@@ -44,8 +44,15 @@ class Script:
 
     def _add(self, name: str, release: int) -> Machine:
         self.world.machines[name] = machine = Machine(name, release, False, name)
+        self.world.downloads.add((name, release))
         self.world.start(machine)
         return machine
+
+    def _restart_store(self) -> None:
+        self.world.store.up = False
+        self._wait(4.0)
+        self.world.store.restart()
+        self.world.network.resubscribe(*self._machines)
 
     def _has_stopped(self) -> bool:
         return self._record.rollout is None or self._record.rollout.pause is not None
@@ -54,7 +61,7 @@ class Script:
         programs = self.world.programs
         machines = [machine for machine in self._machines if machine.name not in skipped]
         return all(map(programs.serves, machines)) and all(
-            process is not None and process.is_whole and process.release == release
+            process is not None and process.release == release
             for process in map(programs.process_on, machines)
         )
 

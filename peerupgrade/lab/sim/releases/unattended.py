@@ -1,0 +1,130 @@
+"""Takes one release back while nobody watches, and judges what the clients get (S63).
+
+Theory of operation: the operator gives at most one command, and then leaves. Nothing is repaired,
+so a dead host stays dead, and a source of releases stays gone. A host can install only what its
+prepare step has left on its disk.
+
+Two things are not combined with a source that is gone, because no order of steps can help then: an
+emptied download cache, and a flaw on a host that has never had the good release.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from random import Random
+
+from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
+from peerupgrade.core.rollout.commands import AbortRollout, SkipNode, StartRollout
+from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.releases.hosts import Hosts, Source
+from peerupgrade.lab.sim.releases.programs import NEW, OLD, Flaw, Programs
+from peerupgrade.lab.sim.releases.script import OPERATOR, PROBING, SUPERVISION, Script
+
+_FLAWS = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY, Flaw.HANGS_LATER)
+_WATCHED_S = 100.0  # hosts that serve before their turn prove nothing
+_LATE = "late"  # the host that joins with the new release
+
+
+class Way(StrEnum):
+    """How the release is taken back."""
+
+    AUTOMATIC = "the rollout rolls back by itself"
+    ROLLBACK = "the operator orders a rollback"
+    DOWNGRADE = "the operator orders a downgrade"
+    GIVE_UP = "the operator gives a failed installation up"
+
+
+class Unattended(Script):
+    """One generated story of a way back."""
+
+    def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:
+        nodes, supervision = rng.choice((2, 3, 4)), rng.choice((None, SUPERVISION))
+        config = WorldConfig(
+            nodes=nodes,
+            bootstrap_expect=nodes,
+            probing=PROBING,
+            supervision=supervision,
+            takes_over=supervision is not None and rng.choice((False, True)),
+            prepares=frozenset([_LATE, *(f"n{index}" for index in range(nodes))]),
+        )
+        super().__init__(Hosts(config, rng, lambda _world, _what: None, tracing=tracing))
+        self._coverage, self._way = coverage, rng.choice([*Way, Way.AUTOMATIC, Way.ROLLBACK])
+        self._source = Source.UP if self._way is Way.DOWNGRADE else rng.choice(list(Source))
+        flaws = {Way.AUTOMATIC: rng.choice(_FLAWS), Way.GIVE_UP: Flaw.INSTALL_FAILS}
+        hosts = config.prepares - ({_LATE} if self._source.is_lost else set())
+        flaw = flaws.get(self._way, Flaw.NONE)
+        self.world.programs = Programs(self.world, rng, {NEW: flaw}, hosts, rng.uniform(1.5, 12.0))
+
+    def play(self) -> None:
+        """Run the story.
+
+        Raises:
+            ViolationError: The clients have seen something that must not happen.
+        """
+        world, rng = self.world, self._rng
+        world.narrate(f"in another cluster, {self._way}, and the source {self._source}")
+        self._form()
+        self._coverage.note("S63")
+        world.source = Source.UP if self._source.is_lost else self._source
+        bake_ms = 0 if self._way is Way.DOWNGRADE else 600_000
+        strategy = Strategy(bake_ms=bake_ms, on_unhealthy=OnUnhealthy.ALL)
+        self._order(StartRollout(world.versions[NEW], OPERATOR, "", strategy))
+        self._run_until(lambda: bool(world.programs.drained))
+        world.source = self._source
+        if not self._source.is_lost and rng.choice((False, True)):
+            world.narrate("the download caches are emptied")
+            world.downloads -= {(name, OLD) for name in world.machines}
+        if rng.choice((False, True)):
+            self._add(_LATE, NEW)
+        self._go_back()
+        self._suffer(rng.choice(self._machines))
+        self._run_until(self._has_stopped, _WATCHED_S)
+        self._expect(self._is_back, "the way back leaves a living host behind", "S63")
+        if self._record.acting != world.versions[OLD]:
+            require("S63: the version has risen on the way back")
+
+    def _go_back(self) -> None:
+        match self._way:
+            case Way.AUTOMATIC:
+                self._run_until(
+                    lambda: bool(self._record.rollout and self._record.rollout.rollback)
+                )
+            case Way.ROLLBACK:
+                self._wait(self._rng.uniform(0.0, 20.0))
+                self._order(AbortRollout(OPERATOR, rollback=True))
+            case Way.DOWNGRADE:
+                self._run_until(lambda: self._record.data == self.world.versions[NEW])
+                self._order(StartDowngrade(self.world.versions[OLD], OPERATOR))
+            case Way.GIVE_UP:
+                self._run_until(self._has_stopped)
+                skip = SkipNode(min(self.world.programs.half_installed), OPERATOR)
+                self._order(self._rng.choice((skip, AbortRollout(OPERATOR))))
+
+    def _suffer(self, victim: Machine) -> None:
+        world = self.world
+        self._wait(self._rng.uniform(0.0, 3.0))
+        match self._rng.choice(("death", "reboot", "store", "")):
+            case "death":
+                world.kill(victim)
+            case "reboot":
+                world.kill(victim)
+                self._wait(2.0)
+                world.revive(victim)
+            case "store":
+                self._restart_store()
+            case _:
+                pass
+
+    def _is_back(self) -> bool:
+        """True if every living host serves, and has the old release unless it cannot get that."""
+        world = self.world
+        living = [machine for machine in self._machines if machine.node is not None]
+        if len(living) < len(self._machines) or self._way is Way.GIVE_UP:
+            # A dead host spends the budget, so programs that work are rightly left as they are.
+            return all(map(world.programs.serves, living))
+        stays = [_LATE] if self._source.is_lost else []
+        return all(map(world.programs.serves, living)) and self._all_serve(OLD, stays)
