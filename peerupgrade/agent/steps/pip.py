@@ -87,7 +87,7 @@ class Pip:
         """
         kept, wheels = (context.before, context.version), self._wheels / context.version
         for other in self._wheels.glob("*"):
-            if other.name not in kept or other == wheels:
+            if other.name not in kept:
                 shutil.rmtree(other)
         partial = self._wheels / "partial"  # removed by the next preparation if it is interrupted
         wanted = f"{self._package}=={context.version}"
@@ -97,6 +97,8 @@ class Pip:
         if ran.status != 0:
             raise ProgramError(f"pip cannot get {wanted}", hint=_cause(ran))
         _check_room(partial)
+        # Earlier wheels stay until now, because a rollback needs them if the index is gone.
+        shutil.rmtree(wheels, ignore_errors=True)
         partial.rename(wheels)
         return f"{wanted} is ready, with {len(list(wheels.iterdir())) - 1} other packages"
 

@@ -57,9 +57,10 @@ def _rollout_sentence(kind: DecisionKind, rollout: Rollout) -> str:
         if turns[0].restores:
             return f"Rolling {names} back to {turns[0].version}."
         return f"Installing {turns[0].version} on {names}, as the next part of the rollout."
+    what = rollout.title if rollout.phase.goes_forward else "the rollback"
     if kind is DecisionKind.PREPARING and rollout.preparing:
         names = names_in_prose([turn.node for turn in rollout.preparing])
-        return f"Preparing {rollout.title} on {names}. No node is taken down for that."
+        return f"Preparing {what} on {names}. No node is taken down for that."
     if kind is DecisionKind.PREPARING:
-        return f"No node is preparing {rollout.title} any longer."
+        return f"No node is preparing {what} any longer."
     return ""

@@ -70,6 +70,9 @@ class TurnProgress(Struct, frozen=True):
         stops_first: Whether the running program is stopped before its successor starts, even on a
             node that lets releases take over. A broken program may hold what its successor needs.
         verify_failure: Why the verify step has failed, until it has succeeded for some release.
+        has_had: Whether the node of a prepare step has run `version` before (R76).
+        replaces_half: Whether the node goes back from an installation that has stopped halfway, so
+            that `before` must not serve (R66).
     """
 
     turn: str
@@ -86,6 +89,8 @@ class TurnProgress(Struct, frozen=True):
     repeated_attempt: Annotated[int, levels.ANY] = 0
     stops_first: Annotated[bool, levels.ANY] = False
     verify_failure: Annotated[str, levels.ANY] = ""
+    has_had: Annotated[bool, levels.ANY] = False
+    replaces_half: Annotated[bool, levels.ANY] = False
 
     @property
     def kind(self) -> TurnKind:
@@ -119,6 +124,21 @@ class TurnProgress(Struct, frozen=True):
         (R43).
         """
         return self.undo_began is not None and self.partly_installed
+
+    @property
+    def begins_way_back(self) -> bool:
+        """True in the steps of a rollback or an undoing that come before its installation."""
+        is_early = self.state is TurnState.RUNNING and self.step in (TurnStep.DRAIN, TurnStep.LEAVE)
+        return is_early and (self.is_restoring or self.is_undoing)
+
+    def is_half(self, installed: Version) -> bool:
+        """True if the install step has not succeeded, and the node reports no whole release."""
+        is_back = installed.is_same_build(self.version)
+        if self.replaces_half and self.step in (TurnStep.LEAVE, TurnStep.INSTALL):
+            return not is_back
+        has_begun = self.step is TurnStep.INSTALL and self.partly_installed
+        is_whole = installed.is_same_build(self.before) or (self.is_undoing and is_back)
+        return has_begun and not is_whole
 
     def is_abandoned(self, turn: Turn | None) -> bool:
         """True if this upgrade was given up, so the node should serve again without finishing it.

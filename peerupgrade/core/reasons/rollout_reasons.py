@@ -206,12 +206,14 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
     To prepare is to get the release ready, for example by downloading it. `names` are the nodes
     that are doing so now, and `left` is the number of nodes that do not have it ready yet.
     """
+    orders = [turn for turn in rollout.preparing if turn.node in names]
+    rule = ", and no node is taken down before all have it ready"
     return Blocker(
         preparing.code,
         "",
-        min(turn.at_ms for turn in rollout.preparing if turn.node in names),
-        f"{rollout.version} is being prepared on {names_in_prose(names)}, and no node is taken down"
-        f" before all have it ready; nodes left: {left}",
+        min(turn.at_ms for turn in orders),
+        f"{orders[0].version} is being prepared on {names_in_prose(names)}"
+        f"{rule if rollout.phase.goes_forward else ' for the rollback'}; nodes left: {left}",
         f"wait; or leave a node out if it does not respond: peerupgrade upgrade skip {names[0]}",
     )
 
@@ -321,6 +323,13 @@ def _note(progress: TurnProgress) -> str:
 def _decide(name: str, progress: TurnProgress) -> tuple[str, Offer]:
     """Return the choices after a step has stopped, as text and as commands."""
     offers = Offer.RETRY | Offer.SKIP
+    if progress.replaces_half and progress.step is TurnStep.INSTALL:
+        text = (
+            f"peerupgrade upgrade retry {name}; it stays out of service meanwhile, because it has"
+            f" half a release; or install {progress.version} on it by hand, restart its node, and:"
+            f" peerupgrade upgrade skip {name} --now"
+        )
+        return text, Offer.RETRY
     if progress.is_undoing:
         text = (
             f"peerupgrade upgrade retry {name}; or accept that its next start may run"

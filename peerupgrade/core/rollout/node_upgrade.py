@@ -25,6 +25,9 @@ read.
 If a new release starts beside the one that serves, and the upgrade is abandoned before it has taken
 over, the node undoes the installation (R43). Otherwise its next start would run that release. It
 also does so if the serving release is gone while the failed upgrade waits for an operator.
+
+Any node undoes an abandoned installation that has changed its version without succeeding (R66). If
+that fails, too, the node stays out of service, which also keeps the acting version from rising.
 """
 
 from __future__ import annotations
@@ -60,6 +63,7 @@ _STEPS = tuple(step for step in TurnStep if step is not TurnStep.PREPARE)  # see
 _AFTER_INSTALL = (TurnStep.RETURN, TurnStep.UNDRAIN)
 _GETS_WORK = (TurnStep.DRAIN, TurnStep.UNDRAIN)
 _UNDRAIN_RETRY_S = (5.0, 300.0)
+_PREPARES = "it waits for the prepare step"
 
 
 @dataclass(slots=True)
@@ -101,6 +105,8 @@ class NodeUpgrade:
         abandoned = progress.is_abandoned(self._turn)
         if abandoned and self._must_undo(progress):  # mutant: R43
             return self._undo(progress)
+        if abandoned and self._has_half(progress):  # mutant: R66 skip
+            return self._replace_half(progress)
         if self._has_lost_program(progress):  # mutant: R43 pause
             return [] if membership.learned_by_gossip else self._undo(progress, is_running=False)
         if progress.state in (TurnState.FAILED, TurnState.UNKNOWN):
@@ -125,6 +131,8 @@ class NodeUpgrade:
             step = TurnStep.INSTALL
         elif step is TurnStep.RETURN and self._waits_for_software:
             step = TurnStep.LEAVE
+        if progress.is_out_of_service and self.preparation.failure(progress.version):
+            step = TurnStep.LEAVE  # the way back has gone on without the prepare step
         retried = replace(progress, step=step, attempt=turn.attempt, note="")
         return self._save(self._with_initial_state(retried))
 
@@ -161,8 +169,38 @@ class NodeUpgrade:
             return False
         if progress.is_restoring or self.running is not None:
             return False
+        good = self._way_back(progress)
+        # A node that may lack the release keeps working, and gets another turn once it has it.
+        may_stay = self._may_lack(good) and not progress.partly_installed  # mutant: R76 turn
         # mutant: R40 begun
-        return progress.partly_installed or not installed.is_same_build(self._way_back(progress))
+        return not may_stay and (progress.partly_installed or not installed.is_same_build(good))
+
+    def _may_lack(self, version: Version) -> bool:
+        """True if the program works, and only a prepare step can show that it has this release."""
+        preparation = self.preparation
+        return self.membership.config.prepares and not (
+            preparation.has_had(version) or preparation.is_down
+        )
+
+    def _has_half(self, progress: TurnProgress) -> bool:
+        """True if an installation has stopped halfway, and is not being repeated or undone."""
+        is_repeated = progress.step is TurnStep.INSTALL and progress.state is TurnState.RUNNING
+        return not is_repeated and progress.is_half(self.membership.config.installed)
+
+    def _replace_half(self, progress: TurnProgress) -> list[Effect]:
+        """Go back to the last whole release. An operator cannot give that up, only retry it."""
+        if not progress.replaces_half:
+            return self._undo(progress)
+        if self._turn is not None and self._turn.id == progress.turn:  # mutant: R66 stays
+            return self._save(replace(progress, undo_began=self._turn.interrupts))
+        # Without an order nobody can retry, so each start of the node does.
+        return [] if self._started_here == _attempt_key(progress) else self._start_over(progress)
+
+    def _start_over(self, progress: TurnProgress) -> list[Effect]:
+        again = replace(progress, attempt=progress.attempt + 1, note="")
+        if self._turn is None or self._turn.id != progress.turn:
+            again = replace(again, undo_began=0)
+        return self._save(replace(again, step=TurnStep.LEAVE, state=TurnState.RUNNING))
 
     def _way_back(self, progress: TurnProgress) -> Version:
         view = self.membership.view
@@ -186,6 +224,7 @@ class NodeUpgrade:
             restores=True,
             undo_began=None,
             stops_first=self._is_program_broken,
+            replaces_half=progress.is_half(self.membership.config.installed),
         )
         return self._go_back(restoring)
 
@@ -244,6 +283,7 @@ class NodeUpgrade:
             note="",
             restores=not progress.is_restoring,
             undo_began=self._turn.interrupts if self._turn is not None else 0,
+            replaces_half=progress.is_half(self.membership.config.installed),
         )
         return self._go_back(undoing)
 
@@ -374,6 +414,12 @@ class NodeUpgrade:
     # --- the steps --------------------------------------------------------------------------------
 
     def _continue(self, now: float, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
+        if abandoned and progress.note == _PREPARES:
+            return self._return_early(replace(progress, note=""))
+        if progress.begins_way_back and self.running is None and not abandoned:
+            waits = self._await_release(progress)  # mutant: R76 wait
+            if waits is not None:
+                return waits
         match progress.step:
             case TurnStep.LEAVE:
                 if self.membership.is_out_of_service:  # mutant: R26t
@@ -383,6 +429,22 @@ class NodeUpgrade:
                 return self._return(now, progress, abandoned=abandoned)
             case _:
                 return self._run_step(progress, abandoned=abandoned)
+
+    def _await_release(self, progress: TurnProgress) -> list[Effect] | None:
+        """Keep the way back from going on before its prepare step has ended; None once it may."""
+        # The note also tells the next process that the drain step has not begun.
+        if self.preparation.running is not None:
+            is_new = self._started_here == _attempt_key(progress) and progress.note != _PREPARES
+            return self._save(replace(progress, note=_PREPARES)) if is_new else []
+        if progress.note == _PREPARES:
+            return self._save(replace(progress, note=""))
+        failure = self.preparation.failure(progress.version)
+        # The master has weighed the failure of its own order before it gave the turn.
+        is_unjudged = failure and failure.turn == progress.turn and progress.step is TurnStep.DRAIN
+        if failure and is_unjudged and self._may_lack(progress.version):  # mutant: R76 older
+            note = short_note(f"{progress.version} could not be prepared: {failure.note}")
+            return self._save(replace(progress, state=TurnState.FAILED, note=note))
+        return None
 
     def _run_step(self, progress: TurnProgress, *, abandoned: bool) -> list[Effect]:
         if self.running is not None:
@@ -537,10 +599,17 @@ class NodeUpgrade:
             case StepOutcome.NOT_DONE:
                 self._started_here = _attempt_key(progress)
                 return [event, *self.reconcile(now)]
+            case StepOutcome.FAILED if self._was_hasty(progress):
+                return [event, *self._start_over(progress)]
             case StepOutcome.FAILED:
                 return [event, *self._save(replace(progress, state=TurnState.FAILED))]
             case StepOutcome.UNKNOWN:
                 return [event, *self._save(replace(progress, state=TurnState.UNKNOWN))]
+
+    def _was_hasty(self, progress: TurnProgress) -> bool:
+        """True if the way back has gone on without waiting for the end of its prepare step."""
+        is_wanted = progress.is_out_of_service and not progress.is_abandoned(self._turn)
+        return is_wanted and self.preparation.was_too_slow(progress.version)  # mutant: R76 again
 
     def _after_interrupted_install(self, progress: TurnProgress) -> list[Effect]:
         """Repeat an installation that was not completed, unless it is no longer wanted.
@@ -553,7 +622,9 @@ class NodeUpgrade:
             return self._undo(progress)
         if self._is_installed(progress):
             return self._save(replace(progress, repeated_attempt=progress.attempt))
-        return self._return_early(progress) if abandoned else self._save(progress)
+        if abandoned and not progress.is_half(self.membership.config.installed):
+            return self._return_early(progress)
+        return self._save(progress)
 
     def _step_done(self, progress: TurnProgress) -> list[Effect]:
         if progress.step is TurnStep.VERIFY and not self._is_installed(progress):

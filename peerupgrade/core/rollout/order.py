@@ -26,7 +26,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures, turns_in_the_way
-from peerupgrade.core.rollout.bystanders import failed_bystanders
+from peerupgrade.core.rollout.bystanders import failed_bystanders, is_old_release_down
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
     broken_by_rollout,
@@ -40,7 +40,7 @@ from peerupgrade.core.rollout.members import (
     pending_names,
     target_version,
 )
-from peerupgrade.core.rollout.preparation import due_to_prepare, is_available
+from peerupgrade.core.rollout.preparation import due_to_prepare, is_available, may_lack_release
 from peerupgrade.core.rollout.timing import may_begin_at_ms, recovers_until_ms, soaks_until_ms
 from peerupgrade.core.rollout.turns import is_lost_in_restart
 
@@ -154,6 +154,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
         if member.id not in in_maintenance
         and _is_in_open_zone(snapshot, member, liveness)
         and is_available(record, member, liveness)
+        and _has_way_back(snapshot, member, liveness)
         # Not before a withdrawn probation has ended (R37).
         and target_version(record, rollout, member) >= floor
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
@@ -167,6 +168,12 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     if not _would_overtake(snapshot, first, liveness):
         yield first
         yield from up
+
+
+def _has_way_back(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
+    """False if a rollback could break a working member, unless that repairs all others (R76)."""
+    # mutant: R76
+    return not may_lack_release(snapshot.record, member) or is_old_release_down(snapshot, liveness)
 
 
 def _is_in_open_zone(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:

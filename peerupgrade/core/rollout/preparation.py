@@ -8,8 +8,11 @@ part of the rollout until the member has prepared; a failed one stays there for 
     give order -> (the member prepares) -> remove order
 
 Members without a prepare step are not waited for. Those that are down are waited for only before
-a downgrade lowers the acting version. An upgrade that is rolled back prepares nothing, because it
-should end an incident as fast as possible.
+a downgrade lowers the acting version.
+
+In a rollback, no member waits for another, because that should end an incident as fast as possible.
+The master holds back only a working member that may lack the good release (R76). The others get
+their turns at once, and decide themselves how long to wait; see `node_preparation`.
 """
 
 from __future__ import annotations
@@ -24,34 +27,38 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState
-from peerupgrade.core.model.service import is_unconfirmed
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.service import is_unconfirmed, serves_nobody
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
     is_below_acting,
     once_for_each,
 )
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.members import (
     is_rolling_back,
     parse_id,
     pending_members,
     pending_names,
+    target_version,
 )
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 
-def has_prepared(rollout: Rollout, member: Member) -> bool:
-    """True if the member has got the rollout's release ready, for example by downloading it.
+def has_prepared(rollout: Rollout, member: Member, version: Version | None = None) -> bool:
+    """True if the member has got the rollout's release ready, or else the given `version`.
 
-    It is also true for a member that has no such prepare step.
+    It is also true for a member that has no prepare step, such as a download.
     """
     last = member.preparation
     if not member.prepares:
         return True
     if last is None or last.state is not TurnState.ENDED:  # mutant: S25f
         return False
+    version = version or rollout.version
     # mutant: S25o
-    return parse_id(last.turn) > parse_id(rollout.id) and last.version == rollout.version
+    return parse_id(last.turn) > parse_id(rollout.id) and last.version == version
 
 
 @once_for_each
@@ -66,9 +73,33 @@ def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
 
 def _must_prepare(record: RolloutRecord, member: Member) -> bool:
     rollout = record.rollout
+    if rollout.phase is RolloutPhase.ROLLING_BACK:
+        good, last = target_version(record, rollout, member), member.preparation
+        has_failed = last and last.state is TurnState.FAILED and last.version == good
+        is_settled = has_failed and not may_lack_release(record, member)
+        return not (is_settled or has_prepared(rollout, member, good))
     if rollout.kind.keeps_versions or is_rolling_back(rollout, member):
         return False
     return not has_prepared(rollout, member)
+
+
+def may_lack_release(record: RolloutRecord, member: Member) -> bool:
+    """True if a member works, and nothing shows that it has the release of a rollback (R76)."""
+    rollout, work, last = record.rollout, member.turn_progress, member.preparation
+    if rollout.phase is not RolloutPhase.ROLLING_BACK or serves_nobody(member):
+        return False
+    good = target_version(record, rollout, member)
+    # mutant: R76 had
+    has_had = (work and work.before == good) or (last and last.has_had and last.version == good)
+    return not (has_had or has_prepared(rollout, member, good))
+
+
+def is_all_that_is_left(snapshot: RolloutSnapshot, failed: Collection[Turn]) -> bool:
+    """True if a rollback can do nothing more, because of the orders to prepare that have failed."""
+    record = snapshot.record
+    if record.rollout.turns or len(failed) < len(record.rollout.preparing):
+        return False
+    return all(may_lack_release(record, member) for member in pending_members(snapshot))
 
 
 def due_to_prepare(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str]:
@@ -120,16 +151,18 @@ def next_preparations(
     """
     record = snapshot.record
     rollout = record.rollout
-    due = due_to_prepare(snapshot, liveness) if rollout.phase.goes_forward else frozenset()
+    is_aborted = rollout.phase is RolloutPhase.ABORTED
+    due = frozenset[str]() if is_aborted else due_to_prepare(snapshot, liveness)
     kept = tuple(turn for turn in rollout.preparing if turn.node in due)
     others = due.difference(turn.node for turn in kept)
     if rollout.pause is not None or not others:
         return kept
     free = max(0, rollout.strategy.preparing - len(kept))
-    waiting = islice(
-        (member.id for member in pending_members(snapshot) if member.id in others), free
+    waiting = islice((member for member in pending_members(snapshot) if member.id in others), free)
+    return kept + tuple(
+        Turn(record.next_id, member.id, target_version(record, rollout, member), now_ms)
+        for member in waiting
     )
-    return (*kept, *(Turn(record.next_id, name, rollout.version, now_ms) for name in waiting))
 
 
 def retry_preparations(rollout: Rollout, turns: Collection[Turn], now_ms: int) -> Rollout:

@@ -35,6 +35,7 @@ from peerupgrade.core.rollout.budget import canaries_left, has_too_many_failures
 from peerupgrade.core.rollout.bystanders import note_earlier_failures, note_how_others_coped
 from peerupgrade.core.rollout.changes import (
     abandon_turn,
+    lift_pause_of,
     replace_turn,
 )
 from peerupgrade.core.rollout.decisions import changed, for_history, paused_by
@@ -49,6 +50,7 @@ from peerupgrade.core.rollout.members import (
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.preparation import (
     failed_preparations,
+    is_all_that_is_left,
     next_preparations,
 )
 from peerupgrade.core.rollout.rollback import with_last_good
@@ -167,12 +169,18 @@ def _prepare(
     """
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, liveness)
-    for turn in failed_preparations(snapshot, rollout):
+    failed = failed_preparations(snapshot, rollout)
+    # A pause would keep the other members from going back.
+    # mutant: R76 others
+    may_pause = rollout.phase.goes_forward or is_all_that_is_left(snapshot, failed)
+    for turn in failed if may_pause else ():
         step = handle_failed_step(snapshot, rollout, turn, now_ms) if turn in preparing else None
         if step is not None:
             return step
     if preparing == rollout.preparing:
         return None
+    for turn in () if rollout.phase.goes_forward else set(failed).difference(preparing):
+        rollout = lift_pause_of(rollout, turn.node)  # it may go back after all, as when it breaks
     names = for_history([turn.node for turn in preparing]) or "none is left"
     return changed(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
 

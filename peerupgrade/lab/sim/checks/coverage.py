@@ -193,6 +193,10 @@ INVARIANTS: Mapping[str, str] = {
         "With a dead host and no operator, a program stays down although it would serve without the"
         " store, another host serves with its release, or it was only restarted."
     ),
+    "S63 the way back breaks no host": (
+        "The way back breaks a host that worked, or serves half a release; or, with nobody to help,"
+        " it does not end with every living host serving."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.
