@@ -285,17 +285,17 @@ async def test_an_operator_retries_or_skips_a_failed_step(agents):
     assert ("skipped b", "ann") in [(one["kind"], one["by"]) for one in history["entries"]]
 
 
-async def test_a_version_left_by_a_failed_install_counts(
-    agents,
-):
-    half = with_script(agents, "b", "install", "exit 7", first=False)
-    await form(agents, "a", "b", b=half)
+async def test_a_skip_prepares_and_installs_the_old_release_in_place_of_half_a_new_one(agents):
+    half = with_script(agents, "b", "install", "test $PEERUPGRADE_VERSION = 1.0", first=False)
+    told = agents.directory / "b.steps"
+    prepare = f"sh -c 'echo prepare-$PEERUPGRADE_VERSION >> {told}'"
+    await form(agents, "a", "b", b=half | {"prepare_command": prepare})
     code, _, said = await agents.ask("a", "upgrade", "start", "2.0", "--wait")
     assert code == ExitCode.NOT_SETTLED, said
-    code, _, said = await agents.ask("a", "upgrade", "skip", "b", "--wait")
-    assert code == ExitCode.OK, said
-    assert steps(agents, "b") == ["drain", "install", "restart", "undrain"]
-    assert (await agents.members("a"))["b"]["installed"] == "2.0"
+    await agents.ask("a", "upgrade", "skip", "b")
+    await eventually(lambda: ended(agents, "a"), 120)
+    assert steps(agents, "b") == ["prepare-2.0", "drain", "install", "prepare-1.0", *STEPS[1:]]
+    assert (await agents.members("a"))["b"]["installed"] == "1.0"
 
 
 async def test_without_an_install_command_the_operator_installs(agents):

@@ -224,6 +224,8 @@ def test_a_prepared_version_is_installed_without_an_index(toy, environment, tmp_
     assert asyncio.run(toy.prepare(context("prepare"))).startswith("toy==2.0 is ready")
     assert installed(toy) == "1.0"
     monkeypatch.delenv("PIP_FIND_LINKS")  # the index is away
+    with pytest.raises(ConfigError, match="pip cannot get"):
+        asyncio.run(toy.prepare(context("prepare")))
     asyncio.run(toy.install(context("install")))
     assert installed(toy) == "2.0"
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))

@@ -52,7 +52,8 @@ class Unattended(Script):
             prepares=frozenset([_LATE, *(f"n{index}" for index in range(nodes))]),
         )
         super().__init__(Hosts(config, rng, lambda _world, _what: None, tracing=tracing))
-        self._coverage, self._way = coverage, rng.choice([*Way, Way.AUTOMATIC, Way.ROLLBACK])
+        self._coverage = coverage
+        self._way: Way = rng.choice([*Way, Way.AUTOMATIC, Way.ROLLBACK])
         self._source = Source.UP if self._way is Way.DOWNGRADE else rng.choice(list(Source))
         flaws = {Way.AUTOMATIC: rng.choice(_FLAWS), Way.GIVE_UP: Flaw.INSTALL_FAILS}
         hosts = config.prepares - ({_LATE} if self._source.is_lost else set())
@@ -84,7 +85,7 @@ class Unattended(Script):
         self._suffer(rng.choice(self._machines))
         self._run_until(self._has_stopped, _WATCHED_S)
         self._expect(self._is_back, "the way back leaves a living host behind", "S63")
-        if self._record.acting != world.versions[OLD]:
+        if self._way is not Way.DOWNGRADE and self._record.acting != world.versions[OLD]:
             require("S63: the version has risen on the way back")
 
     def _go_back(self) -> None:
