@@ -190,7 +190,7 @@ class NodeUpgrade:
     def _replace_half(self, progress: TurnProgress) -> list[Effect]:
         """Go back to the last whole release. An operator cannot give that up, only retry it."""
         if not progress.replaces_half:
-            return self._undo(progress)
+            return self._undo(progress, is_running=False)
         if self._turn is not None and self._turn.id == progress.turn:  # mutant: R66 stays
             return self._save(replace(progress, undo_began=self._turn.interrupts))
         # Without an order nobody can retry, so each start of the node does.
@@ -267,7 +267,7 @@ class NodeUpgrade:
         return health is not None and health.state is HealthState.UNHEALTHY and not health.by_checks
 
     def _undo(self, progress: TurnProgress, *, is_running: bool = True) -> list[Effect]:
-        """Begin to reinstall the release that was serving, because the new one has not taken over.
+        """Begin to reinstall the release that was serving, because the new one must not run.
 
         Unless that release `is_running` still, it is not brought back if it was given up.
         """

@@ -59,6 +59,7 @@ def check(seed):
         (67, "the hold of an abort outlasted it"),
         (11, "a failed verify step was forgotten"),
         (102, "a restart after a failed takeover left the service down"),
+        (504, "half a release was replaced by one that was given up"),
         (6, "a stopped node was locked out by an upgrade by hand"),
         (62, "a node that was restarted beside a newer one was locked out"),
     ],
