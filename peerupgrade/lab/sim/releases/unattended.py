@@ -56,8 +56,9 @@ class Unattended(Script):
         self._way: Way = rng.choice([*Way, Way.AUTOMATIC, Way.ROLLBACK])
         self._source = Source.UP if self._way is Way.DOWNGRADE else rng.choice(list(Source))
         flaws = {Way.AUTOMATIC: rng.choice(_FLAWS), Way.GIVE_UP: Flaw.INSTALL_FAILS}
-        hosts = config.prepares - ({_LATE} if self._source.is_lost else set())
         flaw = flaws.get(self._way, Flaw.NONE)
+        # A late host runs no verify step. With a hidden flaw, it would pass for a working one.
+        hosts = config.prepares - ({_LATE} if self._source.is_lost or flaw.is_hidden else set())
         self.world.programs = Programs(self.world, rng, {NEW: flaw}, hosts, rng.uniform(1.5, 12.0))
 
     def play(self) -> None:
