@@ -11,12 +11,12 @@ from peerupgrade.core.model.service import is_drained
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.deploys import Deploys
+from peerupgrade.lab.sim.outages import Outages
 from peerupgrade.lab.sim.peers.story import PeerStory
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.remedies import current_blockers, help_out
 from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
-from peerupgrade.lab.sim.unattended import Unattended
 from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
 from peerupgrade.testing.shrink import shortest_failure
@@ -94,8 +94,8 @@ def run_seed(
     deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
     series = Series(child(seed, "series"), checker.coverage, tracing=tracing)
     peers = PeerStory(child(seed, "peers"), checker.coverage, tracing=tracing)
-    unattended = Unattended(child(seed, "unattended"), checker.coverage, tracing=tracing)
-    stories = (release, deploys, series, peers, unattended)
+    outages = Outages(child(seed, "unattended"), checker.coverage, tracing=tracing)
+    stories = (release, deploys, series, peers, outages)
     outcome = SeedResult(seed)
     try:
         director.play()

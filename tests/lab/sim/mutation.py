@@ -23,7 +23,7 @@ from tests.lab.sim.tags import ROOT, mutated
 _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
 _SCENARIOS = (
-    *("raise_ahead", "unattended"),
+    *("raise_ahead", "outages"),
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),
     "failing_releases",

@@ -30,7 +30,7 @@ _SOON_S = 12.0  # two pauses between attempts, the default quarantine, and some 
 _DEFAULT_STOP = Stop(leave=True, is_expected_back=True)
 
 
-class Unattended(Script):
+class Outages(Script):
     """One generated story, with agents and embedded nodes that have default settings."""
 
     def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:

@@ -12,8 +12,8 @@ from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.observed import WritesLost
+from peerupgrade.lab.sim.outages import Outages
 from peerupgrade.lab.sim.seed_plan import child
-from peerupgrade.lab.sim.unattended import Unattended
 from peerupgrade.lab.sim.world import World
 from tests.support.values import replace
 
@@ -30,7 +30,7 @@ OLD, NEW, NEXT = range(3)  # each release supports the one before
 )
 def test_a_story_that_release_0_3_0_fails(seed, what):
     coverage = Coverage()
-    Unattended(child(seed, "unattended"), coverage).play()
+    Outages(child(seed, "unattended"), coverage).play()
     assert coverage.exercised["S62 the store keeps no program down"], what
 
 
