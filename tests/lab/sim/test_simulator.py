@@ -11,14 +11,19 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from peerupgrade.adapters.memory_store import LockState
 from peerupgrade.cli.look_up.guide import page
 from peerupgrade.core.messages.effects import Persist, PersistedState
-from peerupgrade.core.messages.requests import Admit, Report
+from peerupgrade.core.messages.locks import AcquireLock
+from peerupgrade.core.messages.requests import Admit, Attach, Claim, Report
 from peerupgrade.errors import ExitCode
 from peerupgrade.lab import invariants
 from peerupgrade.lab.sim.campaign import Campaign, run_seeds
+from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.faults import FAULTS
 from peerupgrade.lab.sim.faults.rare_decisions import RARE_POINTS
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.seed_plan import draw_config
 from peerupgrade.lab.sim.seed_run import run_seed, shrink_seed
 from peerupgrade.lab.sim.workers import Workers
@@ -54,7 +59,7 @@ def test_masters_fail_while_they_declare_a_bake_time_void(seed, when):
 
 def test_masters_fail_at_the_decisions_that_random_faults_seldom_reach():
     """Without seeds that aim at them, `sim` could fail because a crash point was never reached."""
-    outcomes = [run_seed(seed) for seed in (14, 20)]
+    outcomes = [run_seed(seed) for seed in (71, 20)]
     assert [one.problem for one in outcomes] == ["", ""]
     assert [point for point in RARE_POINTS if not any(one.sprung[point] for one in outcomes)] == []
 
@@ -139,9 +144,21 @@ def test_an_excluded_node_that_returns_to_a_restarted_store_is_found_by_gossip()
 
 def test_two_primaries_of_a_split_store_can_assign_the_same_epoch():
     """The guarantees list this limit under "What is not promised"."""
-    problem = run_seed(73001174).problem
-    assert problem.startswith("S4: epoch")
-    assert problem.endswith("was assigned twice")
+    checker = Checker()
+    config = WorldConfig(bootstrap_expect=1, with_replica=True, writes=False)
+    world = World(config, Random(1), checker.observe)
+    world.start(world.add("a", 0))
+    while world.agenda.run_next(10.0):
+        pass
+    primaries = (world.store.abandon(world.agenda.now_s), world.store)
+    primaries[0].rename()  # it has lost its replica, so both must be verified
+    member, record = world.store.state.members["a"], world.store.state.record
+    with pytest.raises(ViolationError, match=r"S4: epoch \d+ was assigned twice"):  # noqa: PT012
+        for store, token in zip(primaries, ("Aa", "BB"), strict=True):  # equal draws
+            world.execute(Attach(replace(member, number=10**6), record, 0), "a", store)
+            store.state.lock = LockState()
+            store.execute_lock(AcquireLock(token, 3000), world.agenda.now_s)
+            world.execute(Claim("a", token, 0), "a", store)
 
 
 def test_an_anonymous_store_can_exclude_a_member_that_has_renewed_its_lease_at_an_old_primary():
