@@ -10,7 +10,7 @@ from peerupgrade.core.rollout.commands import StartRollout
 from tests.integrations.test_answers import ask, deployed
 
 
-async def roll_out(cluster, status, *, lasts_s, undrain_s=0, drain_s=0):
+async def roll_out(cluster, status, *, lasts_s, undrain_s=0, drain_s=0, every_s=0.5):
     """Upgrade two nodes whose new release answers `status` for a time; return what has happened."""
     now_s, until_s, turns = asyncio.get_running_loop().time, {}, []
 
@@ -39,7 +39,7 @@ async def roll_out(cluster, status, *, lasts_s, undrain_s=0, drain_s=0):
     for _ in range(800):
         for node in nodes:
             await ask(node, f"/{status if now_s() < until_s.get(node.settings.name, 0) else 200}")
-        await cluster.advance(seconds=0.5)
+        await cluster.advance(seconds=every_s)
         record = cluster.store.state.record
         if record.rollout is None or record.rollout.pause:
             break
@@ -52,6 +52,12 @@ async def roll_out(cluster, status, *, lasts_s, undrain_s=0, drain_s=0):
     ("status", "times", "outcome"),
     [
         (503, {"lasts_s": 40}, ("2.0", 2)),
+        *(
+            (503, {"lasts_s": lasts_s, "every_s": every_s}, ("2.0", 2))
+            for lasts_s in (15, 30, 45)
+            for every_s in (2, 5, 9)
+        ),
+        (503, {"lasts_s": inf, "every_s": 9}, ("paused", 1)),
         (503, {"lasts_s": 100, "undrain_s": 100}, ("2.0", 2)),
         (503, {"lasts_s": 0, "drain_s": 100}, ("2.0", 2)),
         (503, {"lasts_s": inf}, ("paused", 1)),

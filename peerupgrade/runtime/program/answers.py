@@ -26,7 +26,8 @@ _LOST_S = 120.0  # after this time, a request without an answer has hung, or has
 _MOMENT_S, _REMEMBERED_S = 2.0, 30.0  # the second keeps a flaky service from reporting every moment
 _WARM_UP_S = 60.0
 # `_NOT_READY` counts the status 503. `_LEAD` rises with each, to a limit, and falls with any other.
-_GOOD, _BAD, _BEGUN, _NOT_READY, _LEAD = range(5)
+# `_OTHERS` counts the other answers since the last 503.
+_GOOD, _BAD, _BEGUN, _NOT_READY, _LEAD, _OTHERS = range(6)
 
 
 class Answers:
@@ -40,7 +41,7 @@ class Answers:
     """
 
     def __init__(self) -> None:
-        self._counters = memoryview(mmap(-1, 40)).cast("Q")
+        self._counters = memoryview(mmap(-1, 48)).cast("Q")
         self._previous = self._current = (0, 0)  # the counters at the start of the last two periods
         self._current_s: float | None = None
         self._failed_min = _FAILED_MIN
@@ -61,9 +62,9 @@ class Answers:
         counters[_BAD if status >= SERVER_ERROR else _GOOD] += 1
         if status == _UNAVAILABLE:
             counters[_NOT_READY] += 1
-            counters[_LEAD] = min(counters[_LEAD] + 1, 2 * _FAILED_MIN)
+            counters[_LEAD], counters[_OTHERS] = min(counters[_LEAD] + 1, 2 * _FAILED_MIN), 0
         elif lead := counters[_LEAD]:
-            counters[_LEAD] = lead - 1
+            counters[_LEAD], counters[_OTHERS] = lead - 1, counters[_OTHERS] + 1
 
     def follow(self, now_s: float, *, expects_clients: bool, is_shutting_down: bool) -> None:
         """Decide which of the new answers with the status 503 count. Call this regularly."""
@@ -71,18 +72,23 @@ class Answers:
         self._not_ready = counters[_NOT_READY]
         new, is_unready = self._not_ready - seen, counters[_LEAD] >= _FAILED_MIN
         self.has_been_ready |= not counters[_LEAD] and counters[_GOOD] >= _FAILED_MIN
+        is_recovering = counters[_OTHERS] > 0  # mutant: late recovery
+        # Few requests take long to show that it is ready, so the next answers may still decide.
+        ends_s = self._warm_at_s + (_WARM_UP_S if is_unready and is_recovering and not new else 0)
         if is_shutting_down:
             self._excused += new
         elif not expects_clients:
             self._excused += new
             self._warm_at_s, self.is_warming_up = now_s + _WARM_UP_S, False
             self._undecided = counters[_LEAD] = 0
-        elif now_s < self._warm_at_s:
+        elif now_s < ends_s:
             self._excused += new
             self._undecided += new
-            self.is_warming_up = is_unready
+            # A balancer sends an unready program only rare probes, so the first one must be enough.
+            is_new = counters[_LEAD] == self._undecided > 0  # mutant: rare probes
+            self.is_warming_up = is_unready or is_new
         else:
-            if is_unready:  # mutant: never ready
+            if is_unready and (new or not is_recovering):  # mutant: never ready
                 self._excused -= self._undecided
             self._undecided, self.is_warming_up = 0, False
 

@@ -23,6 +23,8 @@ RUNTIME_MUTANTS = [
     Mutant("startup timer", "a timer raises the version for any slow startup", "True"),
     Mutant("warm-up", "the next node is drained while the last one is not ready", "False"),
     Mutant("never ready", "the errors of a warm-up that never ends are forgotten", "False"),
+    Mutant("rare probes", "a rollout outruns a readiness probe that comes seldom", "False"),
+    Mutant("late recovery", "a warm-up that ends late in its minute counts as errors", "False"),
     Mutant("drained probe", "the probe of a drained node stops the rollout", "False"),
     Mutant("stop unready", "a release passes that is replaced before it is ready", "False"),
     Mutant("slow peer", "a wait for a slow peer is called mutual", "True"),
