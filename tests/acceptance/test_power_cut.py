@@ -30,7 +30,9 @@ async def test_embedded_nodes_join_beside_the_dead_one_unless_their_release_is_u
     await store.start()
     survivor = await cluster.start("a", "2.0")
     assert await survivor.hear("ready", "error") == {"ready": "2.0"}
-    new = await cluster.start("c", "2.0")
+    await survivor.ask("stopped", do="stop")  # nobody else serves meanwhile
+    await survivor.end()
+    new = await cluster.start("a", "2.0")
     picky = await cluster.start("d", "2.0", lowest_supported="2.0", start_timeout_s=2)
     assert await new.hear("ready", "error") == {"ready": "2.0"}
     assert (
@@ -92,7 +94,7 @@ async def under_load(agents):
 @pytest.mark.parametrize("order", list(permutations(("store", "first", "second"))), ids="-".join)
 async def test_the_survivors_serve_in_every_order_of_return(agents, store, order, dead):
     async with under_load(agents) as hosts:
-        names = ["dead", "first", "second"]
+        names, survivors = ["dead", "first", "second"], ["first", "second", "new"]
         for name in names if dead == "the master" else reversed(names):
             hosts.start(name)
             await hosts.serve(name)
@@ -112,16 +114,18 @@ async def test_the_survivors_serve_in_every_order_of_return(agents, store, order
 
         await eventually(is_seen)
         assert set(hosts.answers["second"]) == {"1.0"}
-        agents.signal("second", signal.SIGTERM)
-        await until(lambda: agents.running["second"].poll() is not None)
-        for name in ("second", "new"):
-            hosts.start(name)
-        await hosts.serve("second", "new")
+        for stopped, started in ((["second"], ["second", "new"]), (survivors, survivors)):
+            for name in stopped:
+                agents.signal(name, signal.SIGTERM)
+                await asyncio.to_thread(agents.running[name].wait, 120)
+            for name in started:
+                hosts.start(name)
+            await hosts.serve(*started)
 
         exclude = ("exclude", "dead", "--confirm-stopped", "--reason", "gone")
         assert (await agents.ask("first", *exclude))[0] == ExitCode.OK
         await agents.nothing_blocks("first")
-        for name in ("first", "second", "new"):
+        for name in survivors:
             assert set(hosts.answers[name]) == {"1.0"}, name
 
 

@@ -227,9 +227,11 @@ _CHANGES = {
         ("R39 late", "redis.call('HEXISTS', DATA, key) == 0", "true"),
     ],
     "leave": [
+        ("R74 twice", "earlier and earlier.was_serving"),
+        ("R74 note", "request.was_serving == '1' and «record.identity ~= identity»"),
         ("R9", _OTHER_START),
         ("R52 lingers", "request.linger_ms == '0'", "true"),
-        ("R70 note", "request.is_expected_back == '1'"),
+        ("R70 note", "is_noted = «request.is_expected_back == '1'»"),
     ],
     "lock_acquire": [("holder", "holder ~= ARGV[1]")],
     "lock_extend": [

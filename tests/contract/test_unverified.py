@@ -50,9 +50,22 @@ async def test_a_second_restart_ends_the_permission(stage):
     await told(stage, admit(installed=V2, verification=1), Unverified)
 
 
-async def test_the_note_about_a_stopped_node_says_whether_it_served(stage):
-    await formed(stage, V1, admit(), admit("b", "b1"))
-    await told(stage, admit("b", "b1"), Admitted)  # a has been on standby since before it formed
-    for member in list(stage.state.members.values()):
-        await told(stage, Leave(member.id, member.incarnation, "g", is_expected_back=True), Done)
-    assert {node.id: node.was_serving for node in stage.state.stopped} == {"a": False, "b": True}
+@pytest.mark.parametrize("is_verified", [True, False])
+@pytest.mark.parametrize("was_serving", [True, False])
+async def test_an_unverified_store_notes_each_node_that_has_served(stage, is_verified, was_serving):
+    await (formed if is_verified else verifying)(stage)
+    await told(stage, Leave("a", 1, "g", was_serving=was_serving), Done)
+    notes = [(node.was_serving, node.is_expected_back) for node in stage.state.stopped]
+    assert notes == ([(True, False)] if was_serving and not is_verified else [])
+
+
+@pytest.mark.parametrize("is_expected_back", [True, False])
+async def test_a_note_outlasts_a_start_that_was_never_admitted(stage, is_expected_back):
+    await formed(stage)
+    await told(stage, Leave("a", 1, "g", is_expected_back=True, was_serving=True), Done)
+    await stage.change_identity()
+    await told(stage, attach(stage), Attached)
+    incarnation = stage.state.members["a"].incarnation
+    await told(stage, Leave("a", incarnation, "g", is_expected_back=is_expected_back), Done)
+    notes = [(node.was_serving, node.is_expected_back) for node in stage.state.stopped]
+    assert notes == [(True, is_expected_back)]

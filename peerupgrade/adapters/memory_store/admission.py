@@ -352,9 +352,12 @@ def leave(tx: Transaction, request: Leave) -> Reply:
             tx.state.failed_member = Crash(
                 known.id, known.installed, known.joined_at_ms, tx.now_ms, tx.now_ms
             )
-    serves = known.membership is MembershipState.SERVING
-    note = StoppedNode(known.id, known.installed, tx.now_ms, known.is_upgraded_in_place, serves)
-    stopped = note if request.is_expected_back else None
+    facts = (known.is_upgraded_in_place, request.was_serving, request.is_expected_back)
+    is_noted = request.is_expected_back or (request.was_serving and record.identity != tx.identity)
+    stopped = StoppedNode(known.id, known.installed, tx.now_ms, *facts) if is_noted else None
+    earlier = tx.stopped_node(known.id)  # it is still there if the node has not been admitted since
+    if earlier and earlier.was_serving and not request.was_serving:  # mutant: R74 twice
+        stopped = replace(earlier, is_expected_back=earlier.is_expected_back and is_noted)
     if request.linger_ms:
         lingering = replace(
             known,

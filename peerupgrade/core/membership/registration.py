@@ -118,6 +118,8 @@ class Registration:
         attached_in: The id of the last verification for which this node sent its saved state.
         asks_at_s: When the node next tries to join the store before that verification ends (R74).
         is_release_in_use: Whether the node has just seen that it may do so.
+        served_with: The release with which this process was last allowed to serve, unless it has
+            been put on standby since.
         confirmed: The id of the latest verification when the store confirmed this registration; -1
             if it has not. The node reports again if the cluster record has another id.
         refused_at: Identifies the cluster record that the store had when it refused a request. The
@@ -136,6 +138,7 @@ class Registration:
     attached_in: int = 0
     asks_at_s: float = inf
     is_release_in_use: bool = False
+    served_with: Version | None = None
     confirmed: int = -1
     refused_at: RecordMark = NO_MARK
     reported: Reported = _NOTHING_REPORTED
@@ -147,6 +150,7 @@ class Registration:
     def end(self) -> None:
         """Note that the node is no longer registered, so that it will ask to join again."""
         self.registered, self.attached_in, self.refused_at = False, 0, NO_MARK
+        self.served_with = None
 
     def request_admission(self) -> None:
         """Make the node ask for admission again, even if a request was refused before."""
@@ -188,6 +192,7 @@ class Registration:
         was_serving = self.member_state is MembershipState.SERVING
         serves = reply.membership is MembershipState.SERVING
         self.registered, self.confirmed = True, reply.view.verification or record.verification
+        self.served_with = request.installed if serves else None
         is_away = in_upgrade or self.has_gone_away
         self.member_state = MembershipState.AWAY if is_away else reply.membership  # mutant: R26v
         self.admit_again = _is_outdated(request, config) and not self.has_gone_away
@@ -222,6 +227,8 @@ class Registration:
             self.confirmed = -1  # the next report or admission confirms the registration
             return False
         self.registered, self.refused_at = True, NO_MARK
+        if member.operating or facts.serves_without_store:  # mutant: R74 impatient
+            self.served_with = member.installed
         self.member_state = MembershipState.AWAY if self.has_gone_away else member.membership
         self.reported = Reported.of(member)
         return True
@@ -301,9 +308,8 @@ class Registration:
             config = facts.config
             # A server may never use a worker's name again, so a worker only lingers (R52).
             returns = self.is_expected_back and not (config.ephemeral or config.linger_ms)
-            return Leave(
-                config.id, incarnation, generation, config.linger_ms, self.has_failed, returns
-            )
+            how = (self.has_failed, returns, self.served_with == config.installed)
+            return Leave(config.id, incarnation, generation, config.linger_ms, *how)
         # A startup can fail before the first report, and `why` needs the health to say so.
         health = self.reported.health or facts.health
         away = replace(self.reported, membership=MembershipState.AWAY, health=health)

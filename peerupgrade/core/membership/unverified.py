@@ -8,9 +8,10 @@ that run have had their time to report, a node joins if its release is safe what
     it would serve without the store   See `serving`. The store's answer changes nothing about that.
     a living member serves with it     That member has acknowledged every raise, lost or not. The
                                        node may also be newer, if it supports all of its versions.
-    a member has just stopped with it  If the missing members had no newer release, they can know of
-                                       a raise only after an upgrade in place. Such a raise waits
-                                       five minutes for a stopped node (R70).
+    a member has just stopped with it  No version has risen since the store's restart. Before that,
+                                       missing members without a newer release can have seen a raise
+                                       only after an upgrade in place, which waits five minutes for
+                                       a stopped node (R70).
 
 The store still checks the release against the record that the living members have restored.
 """
@@ -53,6 +54,7 @@ def _was_never_passed(node: StoppedNode, snapshot: Snapshot, missing: list[Membe
         return False
     if node.at_ms >= snapshot.unverified_since_ms:  # no version has risen since then
         return True
-    is_recent = snapshot.unverified_since_ms < node.expected_until_ms  # mutant: R74 recent
+    # mutant: R74 recent, R74 awaited
+    is_recent = node.is_expected_back and snapshot.unverified_since_ms < node.expected_until_ms
     # mutant: R74 canary
     return is_recent and all(member.installed <= node.installed for member in missing)

@@ -162,6 +162,7 @@ class Leave(Struct, frozen=True):
     linger_ms: int = 0
     has_failed: bool = False  # whether its application has failed, which counts as a crash (R58)
     is_expected_back: bool = False  # whether the store keeps a `StoppedNode` about it (R70)
+    was_serving: bool = False  # until its stop; an unverified store then keeps that note, too (R74)
 
 
 class Exclude(Struct, frozen=True):

@@ -235,13 +235,17 @@ class Member(Profile, frozen=True):
 
 
 class StoppedNode(Struct, frozen=True):
-    """The store's note about a node that has left at its stop, but is expected back (R70)."""
+    """The store's note about a node that has left at its stop, but is expected back (R70).
+
+    An unverified store also notes the other nodes that have served until their stop (R74).
+    """
 
     id: str
     installed: Version
     at_ms: int
     is_upgraded_in_place: bool = False
-    was_serving: Annotated[bool, levels.ANY] = False  # so its release was in use until then (R74)
+    was_serving: Annotated[bool, levels.ANY] = False
+    is_expected_back: Annotated[bool, levels.ANY] = True
 
     @property
     def expected_until_ms(self) -> int:

@@ -57,6 +57,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held, still_disturbed
 
 _FAILS_WITHIN_MS = 10_000  # a migration that is simply broken has failed by then
+JOINS_MS = 3000  # a node whose release is in use has joined an unverified store by then (R74)
 _RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed switch was given up
 
 
@@ -559,12 +560,21 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     blockers = []
     if now_ms < snapshot.quarantine_until_ms:
         blockers.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
+    waiting = [member.id for member in members_by_name(snapshot) if _is_kept_out(snapshot, member)]
     for member in members_by_name(snapshot):
         serves = member.membership is MembershipState.SERVING  # others must be admitted anyway
         attached = member.verification == snapshot.quarantine_until_ms
         if serves and not attached and not member.has_lease_ended(now_ms):  # mutant: R16b
-            blockers.append(members.not_attached(member, snapshot.unverified_since_ms))
+            blockers.append(members.not_attached(member, snapshot.unverified_since_ms, waiting))
     return blockers
+
+
+def _is_kept_out(snapshot: Snapshot, member: Member) -> bool:
+    """True if a node has waited for longer than one whose release is in use does (R74)."""
+    is_attached = member.verification == snapshot.quarantine_until_ms
+    since_ms = max(member.joined_at_ms, snapshot.quarantine_until_ms)
+    has_waited = is_attached and member.changed_at_ms > since_ms + JOINS_MS
+    return has_waited and member.membership is MembershipState.STANDBY and not member.lease_ms
 
 
 def _quarantine_left_s(snapshot: Snapshot, now_ms: int) -> int:

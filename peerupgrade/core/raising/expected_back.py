@@ -56,7 +56,8 @@ def expected_nodes(
     )
     if not is_in_place:  # mutant: R70 replaced
         return []
-    recent = (node for node in absent if now_ms < node.expected_until_ms)
+    # mutant: R74 gone
+    recent = (node for node in absent if node.is_expected_back and now_ms < node.expected_until_ms)
     return [node for node in recent if node.installed >= record.acting]
 
 

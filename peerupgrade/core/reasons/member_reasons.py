@@ -283,9 +283,11 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
     "Wait; restart or exclude it if this lasts.",
     Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING,
 )
-def not_attached(member: Member, since_ms: int) -> Blocker:
+def not_attached(member: Member, since_ms: int, waiting: Sequence[str] = ()) -> Blocker:
     """A member has not sent its saved state to a store that may have lost writes (R16)."""
     predicate = "has not reported its persisted state since the store changed"
+    if waiting:
+        predicate += f", so {names_in_prose(waiting)} cannot serve"
     return _missing(not_attached.code, member.id, since_ms, predicate)
 
 

@@ -14,7 +14,7 @@ from random import Random
 
 from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.inputs import Stop
+from peerupgrade.core.messages.inputs import SetAway, Stop
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage
@@ -153,6 +153,8 @@ class Outages(Script):
         self._restarted.discard(machine)
         if machine.node is not None and machine.node.membership.operating is not None:
             self._restarted.add(machine)
+        self.world.feed(machine, SetAway(True))  # as a real node does, for its last requests
+        self._wait(self._rng.choice((0.0, 0.1)))
         self.world.feed(machine, _DEFAULT_STOP)
         self._expect(lambda: machine.node is None, f"{machine.name} does not stop", "S62")
 

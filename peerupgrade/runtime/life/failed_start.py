@@ -12,13 +12,11 @@ from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.raising.blockers import verify_blockers
+from peerupgrade.core.raising.blockers import JOINS_MS, verify_blockers
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.settings import Settings
-
-_JOINS_MS = 3000  # a node whose release is in use has joined so soon after the quarantine
 
 
 def stuck_verification(
@@ -30,7 +28,7 @@ def stuck_verification(
     lost its lease. A dead member without a lease therefore keeps out the releases that are not in
     use (R74). `config` is that of the node that waits to be admitted.
     """
-    if snapshot.now_ms < snapshot.quarantine_until_ms + _JOINS_MS:
+    if snapshot.now_ms < snapshot.quarantine_until_ms + JOINS_MS:
         return None
     blockers = verify_blockers(snapshot, snapshot.now_ms)
     stuck = [blocker for blocker in blockers if not snapshot.members[blocker.subject].lease_ms]
@@ -38,7 +36,7 @@ def stuck_verification(
         return None
     return UnavailableError(
         f"node {config.id!r} cannot join, because the store has restarted and is not verified:"
-        f" {'; '.join(blocker.evidence for blocker in stuck)}. No living member shows that"
+        f" {'; '.join(blocker.evidence for blocker in stuck)}; no living member shows that"
         f" release {config.installed} is still safe",
         hint=f"start {stuck[0].subject} again; or, if it is gone for good: peerupgrade exclude"
         f" {stuck[0].subject} --confirm-stopped --reason gone {_target(config, cluster)}",

@@ -614,7 +614,15 @@ MUTANTS = [
     Mutant("R74 lowest", "a release joins that a lost downgrade has passed", part="lowest"),
     Mutant("R74 stop", "the last living node cannot be restarted", "False"),
     Mutant("R74 standby", "a node that was kept out gets in by a restart", "False"),
-    Mutant("R74 recent", "a node returns that a lost raise need not have waited for", "True"),
+    Mutant(
+        "R74 recent",
+        "a node returns that a lost raise need not have waited for",
+        part="expected_until_ms",
+    ),
+    Mutant("R74 awaited", "a node counts that no raise waits for", part="is_expected_back"),
+    Mutant("R74 impatient", "a survivor that is stopped while it waits stays out", "False"),
+    Mutant("R74 twice", "a node that is restarted twice in a row stays out", "False"),
+    Mutant("R74 gone", "a raise waits for a node that has left for good", part="is_expected_back"),
     Mutant("R74 canary", "a node returns that a canary may have replaced", "is_recent"),
     Mutant("R74 late", "an outdated node serves beside those that know of the raise", "False"),
     Mutant(

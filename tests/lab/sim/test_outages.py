@@ -8,6 +8,7 @@ from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.liveness.verdicts import Verdict, judge
 from peerupgrade.core.messages.inputs import SetAway, Stop, WatchPeers
 from peerupgrade.core.messages.requests import Exclude, SetHold
+from peerupgrade.core.raising.blockers import verify_blockers
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
@@ -58,9 +59,11 @@ class Cluster(World):
         for name in names:
             self.kill(self.machines[name])
 
-    def stop(self, names):
+    def stop(self, names, *, is_expected_back=True):
         for name in names:
-            self.feed(self.machines[name], Stop(leave=True, is_expected_back=True))
+            self.feed(self.machines[name], SetAway(True))
+            self.run(0.1)
+            self.feed(self.machines[name], Stop(leave=True, is_expected_back=is_expected_back))
         self.run(1.0)
 
     def exclude(self, name):
@@ -79,6 +82,10 @@ class Cluster(World):
         else:
             self.store.restart()
         self.network.resubscribe(*self.machines.values())
+
+    @property
+    def seen(self):
+        return snapshot(self.store.state, self.store.now_ms(self.agenda.now_s), self.store.identity)
 
     @property
     def serving(self):
@@ -172,13 +179,49 @@ def test_a_node_that_was_taken_out_of_service_returns():
     assert cluster.serving == {"a": "1.0", "b": "1.0"}
 
 
-def test_the_last_living_nodes_return_however_long_they_were_stopped():
+@pytest.mark.parametrize("is_expected_back", [True, False])
+@pytest.mark.parametrize("name", ["a", "new"])
+def test_the_release_of_the_last_living_nodes_stays_in_use_after_their_stop(name, is_expected_back):
     cluster = stuck()
-    cluster.stop("ab")
+    cluster.stop("ab", is_expected_back=is_expected_back)
     cluster.run(1000.0)
-    cluster.boot("a")
+    cluster.boot(name, OLD)
     cluster.run(3.0)
+    assert cluster.serving == {name: "1.0"}
+
+
+@pytest.mark.parametrize("end", [Cluster.crash, Cluster.stop])
+def test_a_node_that_is_restarted_again_while_it_waits_still_joins(end):
+    cluster = Cluster()
+    cluster.crash("bc")
+    end(cluster, "a")
+    cluster.restart_store()
+    cluster.boot("a")
+    cluster.run(1.0)
+    cluster.stop("a")
+    cluster.boot("a")
+    cluster.run(10.0)
     assert cluster.serving == {"a": "1.0"}
+
+
+def test_no_raise_waits_for_a_node_that_has_left_an_unverified_store_for_good():
+    cluster = stuck()
+    cluster.stop("b", is_expected_back=False)
+    cluster.boot("a", NEW)
+    cluster.exclude("c")
+    cluster.run(10.0)
+    assert cluster.serving == {"a": "1.1"}
+
+
+def test_a_node_that_has_left_for_good_shows_nothing_after_the_next_restart_of_the_store():
+    cluster = stuck()
+    cluster.stop("ab", is_expected_back=False)
+    cluster.restart_store()
+    cluster.boot("d", OLD)
+    cluster.run(20.0)
+    assert cluster.serving == {}
+    evidence = [blocker.evidence for blocker in verify_blockers(cluster.seen, cluster.seen.now_ms)]
+    assert evidence[0].endswith("so d cannot serve")
 
 
 @pytest.mark.parametrize(
@@ -235,8 +278,6 @@ def test_a_host_that_dies_with_the_store_is_seen_to_be_down_without_gossip():
     cluster.crash("c")
     cluster.restart_store()
     cluster.run(25.0)
-    store = cluster.store
-    seen = snapshot(store.state, store.now_ms(cluster.agenda.now_s), store.identity)
-    assert judge(seen).verdicts == {"c": Verdict.DOWN}
+    assert judge(cluster.seen).verdicts == {"c": Verdict.DOWN}
     peers = cluster.machines["a"].node.peer_list.peers
     assert {peer.name: peer.is_alive for peer in peers} == {"b": True, "c": False}

@@ -1,6 +1,7 @@
 -- leave: removes a member at its own request. Refuses any incarnation but the registered one.
 -- A worker stays on standby for one last lease, so that no raise locks its replacement out (R52).
 -- A node that is expected back leaves a note, for which a raise may wait (R70).
+-- In an unverified store, the note of any node that has served shows that its release is in use (R74).
 if not record or request.generation ~= record.generation then
   return reply('unverified')
 end
@@ -20,13 +21,19 @@ if request.has_failed == '1' then
     })})
   end
 end
-local stopped = request.is_expected_back == '1' and {
+local is_noted = request.is_expected_back == '1' or (request.was_serving == '1' and record.identity ~= identity)
+local stopped = is_noted and {
   id = known.id,
   installed = {key = known.installed_key, text = known.installed},
   at_ms = text(now_ms),
   is_upgraded_in_place = known.is_upgraded_in_place == '1',
-  was_serving = known.membership == 'serving',
+  was_serving = request.was_serving == '1',
+  is_expected_back = request.is_expected_back == '1',
 } or nil
+local earlier = stopped_node(known.id) -- it is still there if the node has not been admitted since
+if earlier and earlier.was_serving and request.was_serving ~= '1' then
+  stopped, earlier.is_expected_back = earlier, earlier.is_expected_back and is_noted
+end
 if request.linger_ms == '0' then
   remove_member(request.id, stopped)
 else
