@@ -383,6 +383,14 @@ def test_dependencies_come_back_with_the_earlier_version(toy, environment, tmp_p
     assert installed(shop) == "1.0"
 
 
+def test_the_previous_release_is_prepared_without_an_index(toy, monkeypatch):
+    asyncio.run(toy.install(context("install")))
+    monkeypatch.delenv("PIP_FIND_LINKS")
+    assert "backup" in asyncio.run(toy.prepare(context("prepare", "1.0", "2.0")))
+    asyncio.run(toy.install(context("install", "1.0", "2.0")))
+    assert installed(toy) == "1.0"
+
+
 def test_a_rollback_keeps_what_others_have_installed_since(toy, environment, tmp_path):
     asyncio.run(toy.install(context("install")))
     put_package(tmp_path, "tool", "3.0")
