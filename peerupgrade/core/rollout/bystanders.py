@@ -27,13 +27,15 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import RolloutRecord
-from peerupgrade.core.model.rollout import Rollout, Turn, TurnStep
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import Service, is_in_doubt, is_unhealthy, service_of
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, once_for_each
 from peerupgrade.core.raising.undisturbed import blamed_members, disturbed_members
 from peerupgrade.core.rollout.members import (
+    awaiting_repair,
     has_rejected_release,
+    has_yet_to_go_back,
     is_work_of,
     names_in_maintenance,
     names_in_turn,
@@ -43,6 +45,7 @@ from peerupgrade.core.rollout.members import (
     unhealthy_names,
     upgraded_names,
 )
+from peerupgrade.core.rollout.preparation import may_lack_release
 from peerupgrade.core.rollout.turns import turn_progress
 
 _OUTAGE_MS = 20_000  # programs may need a moment to replace a node, as by electing a new leader
@@ -180,6 +183,20 @@ def is_old_release_down(snapshot: RolloutSnapshot, liveness: Liveness) -> bool:
         return False
     serving = groups.names_where(snapshot, _serves_old, groups.record_without_turns(snapshot))
     return bool(failed_bystanders(snapshot)) and serving <= liveness.unreachable
+
+
+def next_repairs(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str]:
+    """Return the members whose first turn on the way back may make the good release work (R64)."""
+    if not is_old_release_down(snapshot, liveness):
+        return awaiting_repair(snapshot)
+    untried = groups.names_where(snapshot, _may_go_back, groups.record_without_turns(snapshot))
+    return untried & pending_names(snapshot)
+
+
+def _may_go_back(record: RolloutRecord, member: Member) -> bool:
+    has_failed = member.preparation is not None and member.preparation.state is TurnState.FAILED
+    is_stuck = has_failed and may_lack_release(record, member)  # mutant: R76 loop
+    return has_yet_to_go_back(record, member) and not is_stuck
 
 
 def _serves_old(record: RolloutRecord, member: Member) -> bool:

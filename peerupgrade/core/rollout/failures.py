@@ -20,7 +20,7 @@ from peerupgrade.core.reasons.rollout_reasons import bystander_text
 from peerupgrade.core.rollout.bystanders import (
     failed_bystanders,
     has_other_explanation,
-    is_old_release_down,
+    next_repairs,
     others_cope,
     outage_at_ms,
     turn_steps,
@@ -34,10 +34,8 @@ from peerupgrade.core.rollout.decisions import changed, paused_by
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
     failed_after_upgrade,
-    has_yet_to_go_back,
     is_rolling_back,
     names_in_maintenance,
-    pending_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.preparation import is_available
@@ -181,12 +179,7 @@ def _go_on_going_back(
     """
     record = snapshot.record
     rollout = record.rollout
-    waiting = awaiting_repair(snapshot)
-    if is_old_release_down(snapshot, liveness):
-        untried = groups.names_where(
-            snapshot, has_yet_to_go_back, groups.record_without_turns(snapshot)
-        )
-        waiting = untried & pending_names(snapshot)
+    waiting = next_repairs(snapshot, liveness)
     following = map(snapshot.members.__getitem__, waiting - names_in_maintenance(snapshot))
     if rollout.pause or not any(is_available(record, member, liveness) for member in following):
         return None

@@ -91,7 +91,8 @@ class NodePreparation:
             return None
         if last is not None and last.version.is_same_build(work.version):
             is_recent = parse_id(last.turn) >= parse_id(rollout.id if rollout else work.turn)
-            if is_recent and (last.state is TurnState.ENDED or last.attempt >= work.attempt):
+            tried = last.attempt if last.turn == work.turn else 1  # each order counts its own
+            if is_recent and (last.state is TurnState.ENDED or tried >= work.attempt):
                 return None
         return Turn(work.turn, me, work.version, 0, work.attempt)
 

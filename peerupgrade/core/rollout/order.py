@@ -26,7 +26,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures, turns_in_the_way
-from peerupgrade.core.rollout.bystanders import failed_bystanders, is_old_release_down
+from peerupgrade.core.rollout.bystanders import failed_bystanders, next_repairs
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
     broken_by_rollout,
@@ -150,11 +150,11 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     in_maintenance = names_in_maintenance(snapshot)  # mutant: turn maintenance
     up = (  # mutant: R37 turn
         member
-        for member in _most_urgent_first(snapshot, rollout, upgrades_allowed=upgrades_allowed)
+        for member in _most_urgent_first(snapshot, liveness, upgrades_allowed=upgrades_allowed)
         if member.id not in in_maintenance
         and _is_in_open_zone(snapshot, member, liveness)
         and is_available(record, member, liveness)
-        and _has_way_back(snapshot, member, liveness)
+        and _has_way_back(record, member)
         # Not before a withdrawn probation has ended (R37).
         and target_version(record, rollout, member) >= floor
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
@@ -170,10 +170,8 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
         yield from up
 
 
-def _has_way_back(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
-    """False if a rollback could break a working member, unless that repairs all others (R76)."""
-    # mutant: R76
-    return not may_lack_release(snapshot.record, member) or is_old_release_down(snapshot, liveness)
+def _has_way_back(record: RolloutRecord, member: Member) -> bool:
+    return not may_lack_release(record, member)  # mutant: R76
 
 
 def _is_in_open_zone(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
@@ -194,16 +192,19 @@ def _would_overtake(snapshot: RolloutSnapshot, member: Member, liveness: Livenes
 
 
 def _most_urgent_first(
-    snapshot: Snapshot, rollout: Rollout, *, upgrades_allowed: bool
+    snapshot: RolloutSnapshot, liveness: Liveness, *, upgrades_allowed: bool
 ) -> Iterator[Member]:
     """Yield the waiting members that may be upgraded or rolled back now, the most urgent first.
 
     Broken members come first in both directions (R64). If `upgrades_allowed` is false, as during a
     pause, only the members that are rolled back by themselves are yielded.
     """
+    rollout = snapshot.record.rollout
     if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:
         # mutant: R64 back
         ranks = [groups.names_where(snapshot, test) for test in (is_broken, is_in_doubt)]
+        # A node that has just failed with the good release must not get the next turn, too.
+        ranks.insert(0, next_repairs(snapshot, liveness))  # mutant: R64 loop
         return _by_rank(snapshot, awaiting_repair(snapshot), *ranks, pending_names(snapshot))
     if not upgrades_allowed:
         return _by_rank(snapshot, rollout.rolling_back_set)

@@ -46,6 +46,8 @@ MUTANTS = [
     Mutant("R72 successor", "a master without the job keeps its role", "''"),
     Mutant("R31 missed", "a raise settles without a node whose upgrade was lost", "False"),
     Mutant("R64 back", "a rollback leaves the broken node for last", "[]"),
+    Mutant("R64 loop", "a rollback gives turn after turn to a node that cannot start yet"),
+    Mutant("R76 loop", "a failed node makes way for one that cannot go back", "False"),
     Mutant("R64 slow", "a rollback restarts a node while the last is starting", "0"),
     Mutant("R70 rollout", "a rollout misses the node that is rebooting at its end", "False"),
     Mutant("R40 good", "a rollback brings back whatever a node had before", "had"),
