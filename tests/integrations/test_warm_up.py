@@ -7,6 +7,8 @@ import pytest
 
 from peerupgrade.core.model.rollout_options import DEFAULT_STRATEGY
 from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.program.answers import Answers
 from tests.integrations.test_answers import ask, deployed
 
 
@@ -89,7 +91,10 @@ async def test_containers_that_warm_up_and_drain_do_not_restart_the_bake_time(cl
     assert node.is_active("2.0")
 
 
-async def test_a_release_that_is_replaced_before_it_is_ever_ready_does_not_pass(cluster):
+async def test_a_release_that_is_replaced_before_it_is_ever_ready_does_not_pass(
+    cluster, monkeypatch
+):
+    monkeypatch.setattr(servers, "is_pool_child", lambda: False)  # mutants are judged in a pool
     node = await deployed(cluster, bake_s=200)
     for name in "abcdefgh":
         container = await cluster.start(name, "2.0", bake_s=200, ephemeral=True)
@@ -114,3 +119,13 @@ async def test_the_errors_of_a_warm_up_that_never_ends_count_without_further_req
     await cluster.advance(minutes=10)
     (blocker,) = (await node.operations.report()).blockers
     assert "12 of 12 requests have failed" in blocker.evidence
+
+
+@pytest.mark.parametrize(("relapses", "failed"), [(False, 0), (True, 10)])
+def test_a_program_that_is_ready_late_in_its_minute_is_judged_by_its_next_answers(relapses, failed):
+    answers = Answers()
+    answers.follow(0.0, expects_clients=False, is_shutting_down=False)
+    for now_s in range(5, 70, 5):
+        answers.count(503 if now_s <= 45 or (relapses and now_s == 65) else 200)
+        answers.follow(now_s, expects_clients=True, is_shutting_down=False)
+    assert answers.failures(now_s)[0] == failed
