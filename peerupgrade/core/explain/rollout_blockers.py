@@ -12,7 +12,7 @@ from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.notes import HealthWait
+from peerupgrade.core.model.notes import WARM_UP_NOTE, HealthWait
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -302,7 +302,8 @@ def _unhealthy(
                 )
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)
-            is_normal = is_sampling and _responds(member, liveness)
+            is_warming_up = member.health.note == WARM_UP_NOTE
+            is_normal = (is_sampling or is_warming_up) and _responds(member, liveness)
             yield reasons.sampling(blocker) if is_normal and not has_paused else blocker
 
 

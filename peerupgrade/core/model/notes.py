@@ -72,6 +72,7 @@ class HealthWait(Enum):
 
 
 BAKE_NOTE = "it waits for its bake_s, which needs a master with protocol level 4"
+WARM_UP_NOTE = "it answers most requests with status 503, and has a minute to warm up"
 _SAMPLES = " samples"
 
 

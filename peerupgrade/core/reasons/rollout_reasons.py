@@ -605,7 +605,7 @@ def sampling(unhealthy: Blocker) -> Blocker:
     """Return a member's blocker about its health, reworded as a harmless wait.
 
     It is used while values such as the error rate have not been measured often enough to judge,
-    and while too few probes have failed for a verdict.
+    while too few probes have failed for a verdict, and while a program warms up.
     """
     return replace(unhealthy, action=_WAIT, is_passing=True)
 

@@ -23,6 +23,7 @@ from peerupgrade.core.messages.inputs import ProcessSeen, ProgramChanged, Progra
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import Leave, ReadSnapshot
 from peerupgrade.core.model.member import ProcessReport, StartupNeed
+from peerupgrade.core.model.notes import WARM_UP_NOTE
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.snapshot import FormedSnapshot, is_formed
 from peerupgrade.core.raising.blockers import has_raise_ahead
@@ -39,9 +40,7 @@ _SLOW_LOOK_S, _REPORT_S = 2.0, 1.0
 _CLOSING_S = 0.25  # a store that hangs must not delay a shutdown for long
 _RECOUNT_S = 10.0  # between reports that differ only in their counts; each wakes the master
 _STARTING, _STARTED = ProgramChanged(ProgramState.STARTING), ProgramChanged(ProgramState.STARTED)
-_WARMING_UP = ProgramChanged(
-    ProgramState.STARTING, "it answers most requests with status 503, and has a minute to warm up"
-)
+_WARMING_UP = ProgramChanged(ProgramState.STARTING, WARM_UP_NOTE)
 _LETS_GO = {
     None: "It holds the acting version back",
     StartupNeed.HOOKS: "It may be waiting for a `before` hook, so those may run now",
