@@ -85,17 +85,17 @@ class Pip:
             ProgramError: pip cannot get the version.
             DiskError: The disk has no room to install it.
         """
-        wanted = f"{self._package}=={context.version}"
-        if self._copy.has(wanted, self._packages()):  # so a rollback needs no index
-            return f"{wanted} is ready in the backup of {self._venv}"
         kept, wheels = (context.before, context.version), self._wheels / context.version
         for other in self._wheels.glob("*"):
             if other.name not in kept:
                 shutil.rmtree(other)
         partial = self._wheels / "partial"  # removed by the next preparation if it is interrupted
+        wanted = f"{self._package}=={context.version}"
         ran = await self._call("wheel", "--wheel-dir", str(partial), wanted)
         if _NO_WHEEL in ran.output:  # older releases of pip can install it all the same
             ran = await self._call("download", "--dest", str(partial), wanted)
+        if ran.status != 0 and self._copy.has(wanted, self._packages()):
+            return f"{wanted} is ready in the backup of {self._venv}"  # a rollback needs no index
         if ran.status != 0:
             raise ProgramError(f"pip cannot get {wanted}", hint=_cause(ran))
         _check_room(partial)
