@@ -33,8 +33,9 @@ async def test_embedded_nodes_join_beside_the_dead_one_unless_their_release_is_u
     await survivor.ask("stopped", do="stop")  # nobody else serves meanwhile
     await survivor.end()
     new = await cluster.start("a", "2.0")
-    picky = await cluster.start("d", "2.0", lowest_supported="2.0", start_timeout_s=2)
     assert await new.hear("ready", "error") == {"ready": "2.0"}
+    # Until `a` is back, its stop lets in any node with its release, so `d` must come afterwards.
+    picky = await cluster.start("d", "2.0", lowest_supported="2.0", start_timeout_s=2)
     assert (
         "peerupgrade exclude b --confirm-stopped" in (await picky.hear("ready", "error"))["error"]
     )
