@@ -617,8 +617,8 @@ class TestAttach:
         await stage.call(commit(stage, **acting(V2)))
         await stage.change_identity()
         await told(stage, attach(stage, memory=old), Attached)
-        await told(stage, attach(stage, memory=replace(old, epoch=5000)), Attached)
-        assert (stage.state.record.acting, stage.state.record.epoch) == (V2, 5000)
+        await told(stage, attach(stage, memory=replace(old, epoch=old.epoch + 5000)), Attached)
+        assert (stage.state.record.acting, stage.state.record.epoch) == (V2, old.epoch + 5000)
         await stage.change_identity()
         await told(stage, attach(stage, memory=old), Attached)
 

@@ -120,9 +120,9 @@ def claim(tx: Transaction, request: Claim) -> Reply:
     if state.master_token != request.token:
         state.master_token = request.token
         known = max(record.epoch, request.epoch_floor)
-        epoch = tx.next_number(known)
+        epoch = tx.epoch_after(known, record, skips=record.identity != tx.identity)
         if record.identity != tx.identity:
-            epoch = tx.skip_forgotten_numbers(known, record) + _drawn_gap(request.token)
+            epoch += _drawn_gap(request.token)
         else:
             _note_overdue(tx, record)
         is_routine = request.id in state.members and state.members[request.id].ephemeral

@@ -40,6 +40,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reverts import members_listing
 
 _NUMBER_GAP = 1000
+EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
 _CRASHES_MAX = 8
 ROUTINE_MAX = 500
 
@@ -488,6 +489,17 @@ class Transaction:
             return max(known + 1, self.now_ms - record.created_at_ms)
         return known + 1
 
+    def epoch_after(self, known: int, record: ClusterRecord, *, skips: bool) -> int:
+        """Return the epoch that follows `known`, and with `skips` all that may be lost, too.
+
+        A cluster counts its epochs from the time of its creation. They grow no faster than the
+        clock, so a database that has seen those of an earlier cluster accepts them (R75).
+        """
+        first = max(0, record.created_at_ms - EPOCHS_BEGIN_MS)  # mutant: R75
+        used = max(0, known - first)
+        later = self.skip_forgotten_numbers(used, record) if skips else self.next_number(used)
+        return first + later
+
     def keep_scheme(self, scheme: str) -> None:
         """Replace the cluster's list of versions by a node's list, if the node's is longer (R35).
 
@@ -508,7 +520,7 @@ class Transaction:
         assert state.record is not None
         # The store may have forgotten epochs and incarnations, and must not assign them again
         # (R30).
-        epoch = self.skip_forgotten_numbers(state.record.epoch, state.record)  # mutant: R30
+        epoch = self.epoch_after(state.record.epoch, state.record, skips=True)  # mutant: R30
         # mutant: R30b
         state.incarnations = self.skip_forgotten_numbers(state.incarnations, state.record)
         state.record = replace(state.record, identity="", epoch=epoch)

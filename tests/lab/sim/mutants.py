@@ -39,6 +39,7 @@ MUTANTS = [
     Mutant("R71 revived", "a dead peer returns after an outage of the store", "True"),
     Mutant("R71 first", "a node that has just started offers dead peers", "evidence"),
     Mutant("R71 quarantine", "a shutdown is not announced to a restarted store", "False"),
+    Mutant("R75", "epochs begin again in a new store", "0"),
     Mutant("R72 command", "a master resigns or goes away while its job runs", "True"),
     Mutant("R72 drain", "a node is drained while its job runs", "True"),
     Mutant("R72 early", "a job is cancelled only when the lock expires", "mastership.deadline_s"),

@@ -12,6 +12,7 @@ local RECORD_CHANNEL, MEMBERS_CHANNEL, request = ARGV[1], ARGV[2], cjson.decode(
 local KNOWN = ARGV[4]
 local UNDERSCORE = string.byte('_')
 local NUMBER_GAP = 1000
+local EPOCHS_BEGIN_MS = 1700000000000 -- before the first cluster was created
 local HISTORY_MAX = 10000 -- entries; the limit is exact, because Kvrocks has no approximate one
 local ROUTINE_MAX = 500
 
@@ -92,6 +93,13 @@ end
 local function skip_forgotten_numbers(known)
   local age_ms = now_ms - record.created_at_ms
   return text(age_ms > tonumber(known) and age_ms or known + NUMBER_GAP)
+end
+
+-- Returns the epoch that `advance` finds after `known`. A cluster counts its epochs from the time of its
+-- creation, so that they are above those of any earlier cluster (R75).
+local function epoch_after(known, advance)
+  local first = math.max(0, record.created_at_ms - EPOCHS_BEGIN_MS)
+  return first + advance(math.max(0, known - first))
 end
 
 -- Returns the next epoch or incarnation. An anonymous store may have lost later ones without knowing it.

@@ -46,7 +46,7 @@ end
 -- Stops admissions and raises until a master has verified the store, which may have lost writes (R16).
 local function begin_quarantine()
   record.identity = ''
-  record.epoch = skip_forgotten_numbers(record.epoch)
+  record.epoch = text(epoch_after(record.epoch, skip_forgotten_numbers))
   put(record)
   own._incarnations = skip_forgotten_numbers(own._incarnations or '0')
   -- This time also identifies the quarantine, so it must be unique.

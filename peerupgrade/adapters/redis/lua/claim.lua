@@ -32,14 +32,14 @@ end
 if own._master_token ~= request.token then
   put({_master_token = request.token})
   local known = math.max(tonumber(record.epoch), tonumber(request.epoch_floor))
-  local epoch = next_number(known)
+  local epoch = epoch_after(known, next_number)
   if record.identity ~= identity then
     -- Another server may be in use as the store, too, so a random gap keeps their epochs apart.
     local drawn = 0
     for i = 1, #request.token do
       drawn = (31 * drawn + string.byte(request.token, i)) % 1000
     end
-    epoch = skip_forgotten_numbers(known) + drawn
+    epoch = epoch_after(known, skip_forgotten_numbers) + drawn
   else
     note_overdue()
   end
