@@ -61,6 +61,7 @@ from peerupgrade.core.messages.inputs import (
     Input,
     InstalledChanged,
     LockReplied,
+    MasterJobExited,
     MasterJobsEnded,
     MemberMessagesReceived,
     PacketReceived,
@@ -238,6 +239,7 @@ class NodeCore:
         clone.master = self.master.clone(timers)
         clone.witness = clone.master.witness
         clone.jobs = copy(self.jobs)
+        clone.jobs.account = copy(self.jobs.account)
         clone.converter = converter = copy(self.converter)
         clone.prober = prober = copy(self.prober)
         clone.node_upgrade = walker = copy(self.node_upgrade)
@@ -308,17 +310,18 @@ class NodeCore:
         return successor if self.mastership.may_make_way(now, successor) else None
 
     def _reconcile_jobs(self, now: float) -> list[Effect]:
-        snapshot = self.master.snapshot
-        is_in_office = snapshot is not None and snapshot.verified and self._handover(now) is None
-        effects = self.jobs.reconcile(
-            now, self.membership, self.mastership, is_in_office=is_in_office
-        )
+        master = self.master if self.master.epoch and self._handover(now) is None else None
+        effects = self.jobs.reconcile(now, self.membership, self.mastership, master)
         self.mastership.has_running_jobs = self.jobs.running is not None
-        return effects
+        return effects + self.jobs.report(now, self.membership)
 
-    def _jobs_ended(self, now: float) -> list[Effect]:
+    def _jobs_ended(self, now: float, event: MasterJobExited | MasterJobsEnded) -> list[Effect]:
+        if isinstance(event, MasterJobExited):
+            self.jobs.account.exited(now, event)
+            return []
         self.mastership.has_running_jobs = False
-        return [effect for command in self.jobs.ended() for effect in self._command(now, command)]
+        postponed = self.jobs.ended(now)
+        return [effect for command in postponed for effect in self._command(now, command)]
 
     def _watch_peers(self) -> list[Effect]:
         if self.peer_list is not None:
@@ -363,6 +366,7 @@ class NodeCore:
                 | DetailsChanged()
                 | CallbacksChanged()
                 | WatchPeers()
+                | MasterJobExited()
                 | MasterJobsEnded()
                 | SetAway()
                 | Resign()
@@ -437,6 +441,7 @@ class NodeCore:
         | DetailsChanged
         | CallbacksChanged
         | WatchPeers
+        | MasterJobExited
         | MasterJobsEnded
         | SetAway
         | Resign
@@ -455,8 +460,8 @@ class NodeCore:
                 known = (self.membership.config.installed, self.membership.config.lowest)
                 probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i
                 return probes + self.session.installed_changed(now, event)
-            case MasterJobsEnded():
-                return self._jobs_ended(now)
+            case MasterJobExited() | MasterJobsEnded():
+                return self._jobs_ended(now, event)
             case WatchPeers():
                 return self._watch_peers()
             case SetAway(away):

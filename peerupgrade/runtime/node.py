@@ -533,7 +533,7 @@ class Node(OldNode):
         The job begins after the application's startup. It is cancelled before another master can
         begin, and before this node is drained, set away or stopped. If it fails, that is logged,
         and it runs again after a pause. If it returns, the next master runs it again. A master
-        whose program lacks the job hands its role to a node that has it.
+        that lacks the job, or on which it keeps failing, hands its role to a node that has it.
 
         A process that is frozen or blocks its event loop cannot cancel the job in time. `epoch` is
         higher for each new master, so a database can use it to refuse the writes of an earlier one.

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
 from peerupgrade.core.data.moving import MoveWatch
-from peerupgrade.core.data.progress import due_hooks
+from peerupgrade.core.data.progress import due_hooks, members_with_hooks
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict, judge
 from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.attendance import Attendance
@@ -125,7 +125,7 @@ class Master:
     state: State = State.OFF
     epoch: int = 0  # the number of this term, or 0 in the state OFF
     must_hand_over: bool = False  # a rollout is about to take this node down
-    successor: str = ""  # a member with master jobs that this node lacks
+    successor: str = ""  # a member that would run more of the master jobs
     known: StoreCopy = field(default_factory=StoreCopy)
     pauses: Pauses = field(default_factory=Pauses)
     attendance: Attendance = field(default_factory=Attendance)
@@ -445,6 +445,19 @@ class Master:
         if decision is not None:
             return self._call(self._commit(snapshot, decision, now_ms))
         return self._without_commit(now, snapshot, liveness)
+
+    def is_about_to_hand_over(self, now: float) -> bool:
+        """True if this master will give up its role once it has made the decisions that are due."""
+        snapshot, now_ms = self.snapshot, self.known.now_ms(now)
+        if snapshot is None or snapshot.record is None:
+            return False
+        able = members_with_hooks(snapshot, hooks) if (hooks := due_hooks(snapshot)) else ()
+        liveness = judge(snapshot, self.witness.evidence(now, now_ms), self.attendance.called_ms)
+        return (
+            (bool(able) and snapshot.record.master not in able)
+            or should_hand_over(snapshot, now_ms, liveness)
+            or bool(successor_for_jobs(snapshot, now_ms, liveness))
+        )
 
     def _without_commit(self, now: float, snapshot: Snapshot, liveness: Liveness) -> list[Effect]:
         """Do the work that is due while no decision changes the cluster record."""

@@ -5,15 +5,23 @@ gives up its role by choice therefore cancels them first, and keeps extending it
 have ended. It waits in the same way before it is drained or set away. A master that cannot extend
 its lock cancels them shortly before the lock expires, and does not release it while they run.
 
+A store that has restarted may have lost the lock of a master that does not know it yet. The jobs
+therefore wait for the quarantine, but not for the verification, which a dead member can hold up.
+
 None of that helps in a process that is frozen, so the jobs get the epoch as a fencing token.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import inf
 
+from msgspec.structs import replace
+
 from peerupgrade.core.mastership.election import Mastership
+from peerupgrade.core.mastership.job_runs import JobRuns
+from peerupgrade.core.mastership.master import Master
+from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.messages.effects import Effect, RunMasterJobs, StopMasterJobs, Timer
 from peerupgrade.core.messages.inputs import Input, Resign, SetAway
@@ -33,7 +41,9 @@ class MasterJobs:
     """
 
     running: RunMasterJobs | None = None
+    account: JobRuns = field(default_factory=JobRuns)
     _is_cancelled: bool = False
+    _hesitates_until_s: float = inf
     _postponed: tuple[Resign | SetAway, ...] = ()
     _wakes_s: float = inf
 
@@ -45,32 +55,51 @@ class MasterJobs:
             self._postponed += (event,)
         return bool(self._postponed)
 
-    def ended(self) -> tuple[Resign | SetAway, ...]:
+    def ended(self, now: float) -> tuple[Resign | SetAway, ...]:
         """Note that the jobs have ended, and return the commands that have waited for that."""
         postponed, self._postponed = self._postponed, ()
         self.running, self._is_cancelled = None, False
+        self.account.ended(now)
         return postponed
 
     def reconcile(
-        self, now: float, membership: Membership, mastership: Mastership, *, is_in_office: bool
+        self, now: float, membership: Membership, mastership: Mastership, master: Master | None
     ) -> list[Effect]:
-        """Start or cancel the jobs.
-
-        `is_in_office` says that this node is the master of a verified store, and is to stay so.
-        An unverified store may have lost the lock of a master that does not know it yet.
-        """
+        """Start or cancel the jobs. `master` is None unless this node is to stay the master."""
+        begins_s = _may_begin_at_s(master, mastership)
         until_s = _must_end_at_s(membership, mastership)
-        if not is_in_office or self._postponed or now >= until_s or not _gets_work(membership):
+        if master is None or self._postponed or now >= until_s or not _gets_work(membership):
+            self._hesitates_until_s = inf
             return self._cancel()
+        if now >= begins_s and self.running is None and _is_leaving(now, master, mastership):
+            # The wait is short, because the master may be kept from handing over.
+            self._hesitates_until_s = min(self._hesitates_until_s, now + mastership.ttl_s / 3)
+            begins_s = self._hesitates_until_s  # mutant: R72 at once
         effects: list[Effect] = []
-        if until_s != self._wakes_s:
-            self._wakes_s = until_s
-            effects.append(membership.timers.set(Timer.MASTER_JOBS, until_s))
+        wakes_s = min(begins_s, until_s) if now < begins_s else until_s
+        if wakes_s != self._wakes_s:
+            self._wakes_s = wakes_s
+            effects.append(membership.timers.set(Timer.MASTER_JOBS, wakes_s))
+        if now < begins_s:
+            return effects + self._cancel()
         wanted = RunMasterJobs(mastership.epoch, membership.process.jobs)
         if wanted != self.running and not self._is_cancelled:
             self.running = wanted
+            self.account.began(now, master.known.now_ms(now), wanted.names)
             effects.append(wanted)
         return effects
+
+    def report(self, now: float, membership: Membership) -> list[Effect]:
+        """Tell the store how the jobs fare, if that has changed."""
+        self.account.follow(now)
+        runs = tuple(self.account.runs.values())
+        if runs == membership.process.runs:
+            return []
+        membership.process = replace(membership.process, runs=runs)
+        if not membership.registered:
+            return []
+        membership.registration.renew = True  # mutant: R78 unverified
+        return Follower(membership).request_next(now)
 
     def _cancel(self) -> list[Effect]:
         if self.running is None or self._is_cancelled:
@@ -81,6 +110,19 @@ class MasterJobs:
     def timer_fired(self) -> None:
         """Let `reconcile` set the timer again, in case it has fired a little early."""
         self._wakes_s = inf
+
+
+def _may_begin_at_s(master: Master | None, mastership: Mastership) -> float:
+    """Return from when on no earlier master can run the jobs."""
+    if master is None or master.snapshot is None:
+        return inf
+    if master.snapshot.verified:
+        return 0.0
+    return master.quarantine.until_at_least_s(mastership.ttl_s)  # mutant: R72 lost, R72 dead
+
+
+def _is_leaving(now: float, master: Master, mastership: Mastership) -> bool:
+    return mastership.may_make_way(now) and master.is_about_to_hand_over(now)
 
 
 def _must_end_at_s(membership: Membership, mastership: Mastership) -> float:

@@ -49,3 +49,7 @@ class Quarantine:
     def until_s(self) -> float:
         """When the wait ends."""
         return self._since_s + self.duration_s
+
+    def until_at_least_s(self, least_s: float) -> float:
+        """Return when the wait ends if it lasts for `least_s` or longer."""
+        return self._since_s + max(self.duration_s, least_s)

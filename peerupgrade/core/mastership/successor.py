@@ -1,45 +1,113 @@
-"""Finds the member that should be master, because it has master jobs that this master lacks.
+"""Finds the member that should be master, because it would run more of the master jobs.
 
-Members are ranked by the number of their jobs, and then by their release. The role only ever moves
-to a higher rank, so two nodes with different jobs do not pass it back and forth. An upgrade comes
-first: the role does not move to a member that would have to give it up for a hook or a rollout.
+Theory of operation: members are ranked by the number of their jobs, and then by their release. The
+role moves to a higher rank, so two nodes with different jobs do not pass it back and forth.
+
+It also moves away from a master whose job is failing (R78), but only to a member with the same
+jobs, so that no other job stops for it. That member must not have failed in the same incident,
+which is a chain of failures on one node after the other. So the role visits each node at most once.
+
+An upgrade comes first: the role does not move to a member that would have to give it up for a hook
+or a rollout.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
+from math import inf
+from typing import TypeAlias
+
 from peerupgrade.core.data.progress import due_hooks, members_with_hooks
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.member import JobRun, JobState, Member
 from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.order import next_members
 
+_Offer: TypeAlias = tuple[int, Version, tuple[str, ...]]  # a rank, followed by the jobs
+
+_GAP_MS = 30_000  # a job that has not failed for this long ends an incident
+
 
 def successor_for_jobs(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> str:
     """Return the member to which the master should hand its role; "" if it should keep it."""
-    offers = groups.grouped(snapshot, _offer)
-    if not offers or not is_formed(snapshot) or not snapshot.verified:
+    if not is_formed(snapshot) or not groups.grouped(snapshot, _offer):
         return ""
-    master = snapshot.members.get(snapshot.record.master)
-    own = _offer(master) if master is not None else None
-    better = [offer for offer in offers if own is None or (offer > own and offer[2] != own[2])]
+    better = list(_better_members(snapshot, snapshot.members.get(snapshot.record.master)))
     if not better:
         return ""
     going_down = {member.id for member in next_members(snapshot, now_ms, liveness)}
     if snapshot.record.rollout is not None:
         going_down |= {turn.node for turn in snapshot.record.rollout.turns}
     hooks = due_hooks(snapshot)
-    able = set(members_with_hooks(snapshot, hooks)) if hooks else set()
-    for offer in sorted(better, reverse=True):
-        names = (offers[offer] & able if able else offers[offer]) - going_down
-        if alive := sorted(filter(liveness.is_alive, names)):
+    able = set(members_with_hooks(snapshot, hooks)) if hooks and snapshot.verified else set()
+    for names in better:
+        free = (names & able if able else names) - going_down
+        if alive := sorted(filter(liveness.is_alive, free)):
             return alive[snapshot.record.epoch % len(alive)]  # another one, if the last has failed
     return ""
 
 
-def _offer(member: Member) -> tuple[int, Version, tuple[str, ...]] | None:
-    """Return the rank of a member, followed by its jobs; None if it could run none now."""
+def outranks(member: Member, master: Member) -> bool:
+    """True if a master should hand its role to a member for the sake of that member's jobs."""
+    offer = _offer(member)
+    return offer is not None and _is_above(offer, _offer(master))
+
+
+def _is_above(offer: _Offer, own: _Offer | None) -> bool:
+    return own is None or (offer > own and offer[2] != own[2])
+
+
+def _better_members(snapshot: Snapshot, master: Member | None) -> Iterator[AbstractSet[str]]:
+    """Yield the groups of members that would be a better master, the best group first."""
+    offers = groups.grouped(snapshot, _offer)
+    own = _offer(master) if master is not None else None
+
+    def above(rank: _Offer | None) -> list[_Offer]:
+        return [offer for offer in offers if _is_above(offer, rank)]
+
+    yield from (offers[offer] for offer in sorted(above(own), reverse=True))
+    failing = [run for run in _failures(master) if not run.until_ms] if master else []
+    if own is None or not failing:  # mutant: R78
+        return
+    untried = groups.names_where(snapshot, _reports_runs) - _tried(snapshot, failing)
+    for offer in sorted(offers, reverse=True):
+        # Such a member has the same jobs, and would not pass the role on to another program.
+        if above(offer) == above(own):  # mutant: R78 other
+            yield offers[offer] & untried
+
+
+def _tried(snapshot: Snapshot, failing: list[JobRun]) -> set[str]:
+    """Return the members that have failed in the incident of the master's `failing` jobs."""
+    members = groups.members_where(snapshot, _has_failed)
+    runs = [
+        (run.until_ms or inf, run.since_ms, one.id) for one in members for run in _failures(one)
+    ]
+    began_ms, tried = min(run.since_ms for run in failing), set()
+    for until_ms, since_ms, name in sorted(runs, reverse=True):
+        if until_ms + _GAP_MS > began_ms:  # mutant: R78 earlier
+            began_ms = min(began_ms, since_ms)  # mutant: R78 circle
+            tried.add(name)
+    return tried
+
+
+def _failures(member: Member) -> list[JobRun]:
+    return [run for run in member.process.runs or () if run.state is JobState.FAILING]
+
+
+def _has_failed(member: Member) -> bool:
+    return bool(_failures(member))
+
+
+def _reports_runs(member: Member) -> bool:
+    """False for an older release, which would keep the role although its job fails, too."""
+    return member.process.runs is not None  # mutant: R78 older
+
+
+def _offer(member: Member) -> _Offer | None:
+    """Return the rank and the jobs of a member; None if it could run none now."""
     jobs = runnable_jobs(member)
     return (len(jobs), member.installed, jobs) if jobs else None

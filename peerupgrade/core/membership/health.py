@@ -120,8 +120,10 @@ class Prober:
                 return self.program_changed(now, state, detail)
             case ProcessSeen(report):
                 before = self.membership.process
-                self.membership.process = replace(report, announced=before.announced)
-                if report.is_closed != before.is_closed:
+                self.membership.process = replace(
+                    report, announced=before.announced, runs=before.runs
+                )
+                if (report.is_closed, report.jobs) != (before.is_closed, before.jobs):
                     self.membership.announce()
                 return Follower(self.membership).request_next(now)
 

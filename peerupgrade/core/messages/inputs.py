@@ -148,6 +148,15 @@ class HooksFailed(Struct, frozen=True):
     error: str
 
 
+class MasterJobExited(Struct, frozen=True):
+    """A master job has ended by itself after `ran_s`. With an `error`, it pauses and runs again."""
+
+    name: str
+    error: str
+    ran_s: float
+    pause_s: float
+
+
 class MasterJobsEnded(Struct, frozen=True):
     """All master jobs have ended after they were cancelled."""
 
@@ -338,6 +347,7 @@ Input: TypeAlias = (
     | PacketReceived
     | HooksDone
     | HooksFailed
+    | MasterJobExited
     | MasterJobsEnded
     | DocumentsConverted
     | TurnStepEnded

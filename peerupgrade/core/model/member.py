@@ -76,6 +76,30 @@ class StartupNeed(StrEnum):
     RAISE = "raise"  # the acting version may rise, too
 
 
+class JobState(StrEnum):
+    """How a master job fares on a node that has begun it."""
+
+    RUNNING = "running"
+    FAILING = "failing"  # it has failed several times in a row, and is still repeated
+    RETURNED = "returned"  # it runs again on the next master
+
+
+class JobRun(Struct, frozen=True, omit_defaults=True):
+    """A master job on one node.
+
+    Attributes:
+        since_ms: When the job got into its state, by the store's clock.
+        until_ms: When the node stopped running it; 0 if it has not.
+        error: The latest error of a failing job.
+    """
+
+    name: str
+    state: JobState
+    since_ms: int
+    until_ms: int = 0
+    error: str = ""
+
+
 class ProcessReport(Struct, frozen=True, omit_defaults=True):
     """What an embedded node has seen of its own process, for the master and for its peers.
 
@@ -90,6 +114,8 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         is_closed: Whether the program accepts no connections, because it starts or shuts down.
         announced: How often `is_closed` or the node's labels have changed.
         jobs: The names of the program's master jobs, sorted.
+        runs: The jobs that the node runs, and those that were failing when it last did. This is
+            None if it has no jobs, or if its release of peerupgrade does not report them.
         waits_for_peers: Whether the program keeps asking for its peers during its startup.
     """
 
@@ -101,6 +127,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     is_closed: Annotated[bool, levels.ANY] = False
     announced: Annotated[int, levels.ANY] = 0
     jobs: Annotated[tuple[str, ...], levels.ANY] = ()
+    runs: Annotated[tuple[JobRun, ...] | None, levels.ANY] = None
     waits_for_peers: Annotated[bool, levels.ANY] = False
 
 

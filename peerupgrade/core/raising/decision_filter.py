@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.member import JobState, Member
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot
@@ -119,6 +119,8 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
         return True
     known = snapshot.members.get(name)
     if runnable_jobs(changed) != (runnable_jobs(known) if known is not None else ()):
+        return True
+    if any(run.state is JobState.FAILING for run in changed.process.runs or ()):  # mutant: R78 late
         return True
     if snapshot.stopped and changed.is_upgraded_in_place and known is None:
         return True  # the stopped nodes may be expected back now (R70)

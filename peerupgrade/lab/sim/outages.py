@@ -3,7 +3,8 @@
 Theory of operation: the other stories repair the cluster before they judge it, so they cannot see
 a program that stays down until then. Here a host dies for good, and faults that end by themselves
 strike the rest. After each of them, every living host that does not serve needs a good reason. The
-first test of that reason is a trial: the same machine starts in a world whose store is down.
+first test of that reason is a trial: the same machine starts in a world whose store is down. The
+embedded nodes have a master job, which must run as long as one of them serves (S61).
 """
 
 from __future__ import annotations
@@ -12,13 +13,16 @@ from collections.abc import Callable
 from functools import partial
 from random import Random
 
+from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS
 from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.inputs import SetAway, Stop
+from peerupgrade.core.messages.inputs import ProcessSeen, SetAway, Stop
+from peerupgrade.core.model.member import ProcessReport
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.job_runner import JOB
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.observed import WritesLost
@@ -47,6 +51,7 @@ class Outages(Script):
         )
         super().__init__(Hosts(config, rng, Checker(coverage=coverage).observe, tracing=tracing))
         self.world.programs, self._coverage = Programs(self.world, rng), coverage
+        self.world.store.skew_ms = EPOCHS_BEGIN_MS  # a clock that is roughly right
         self._disks: dict[Machine, PersistedState] = {}  # when each last started or served
         self._restarted: set[Machine] = set()  # stopped in order, which the store still knows
 
@@ -69,6 +74,7 @@ class Outages(Script):
             fault()
             self._wait(_SOON_S)
             self._check()
+            self._check_job()
 
     def _add(self, name: str, release: int) -> Machine:
         is_embedded = name == CONTAINER or self._rng.random() < 0.5
@@ -79,6 +85,8 @@ class Outages(Script):
     def _start(self, machine: Machine) -> None:
         self._disks[machine] = machine.disk
         self.world.start(machine)
+        if machine.has_program:
+            self.world.feed(machine, ProcessSeen(ProcessReport(jobs=(JOB,))))
 
     @property
     def _living(self) -> list[Machine]:
@@ -91,7 +99,9 @@ class Outages(Script):
         world = self.world
         for machine in upgraded:
             world.store.replicate()
-            world.restart(machine, NEW)
+            world.kill(machine)
+            machine.version = NEW
+            self._start(machine)
             self._wait(self._rng.choice((0.02, 0.04, 1.0)))
         if not upgraded or self._rng.random() < 0.3:
             world.store.replicate()
@@ -196,6 +206,14 @@ class Outages(Script):
                 require(f"{down} another host serves with its release")
             if machine in self._restarted and all(one.version <= machine.version for one in dead):
                 require(f"{down} it has only been restarted")
+
+    def _check_job(self) -> None:
+        nodes = [one.node for one in self._living if one.has_program and one.node]
+        members = [node.membership for node in nodes if node.membership.registered]
+        if any(one.operating for one in members) and all(one.up for one in self.world.locks):
+            self._coverage.note("S61")
+            if not self.world.jobs.running:
+                require("S61: no node runs the job, although one could")
 
     def _is_rightly_refused(self, machine: Machine) -> bool:
         """True if the store has another cluster, or one for which the release is too old.

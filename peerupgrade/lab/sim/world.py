@@ -26,6 +26,7 @@ from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.lab.sim.job_runner import JobRunner
 from peerupgrade.lab.sim.machines.application import COLLECTION, SimApplication, formats
 from peerupgrade.lab.sim.machines.hook_runner import HookRunner, registered
 from peerupgrade.lab.sim.machines.kernel import Kernel
@@ -52,6 +53,7 @@ class World(Kernel):
     network: Network = field(init=False)
     application: SimApplication = field(init=False)
     hooks: HookRunner = field(init=False)
+    jobs: JobRunner = field(init=False)
     steps: StepRunner = field(init=False)
     programs: ProgramRunner = field(init=False)
     orchestrators: dict[str, Orchestrator] = field(default_factory=dict)
@@ -61,6 +63,7 @@ class World(Kernel):
         self.network = Network(self, self.rng)
         self.application = SimApplication(self, self.network, Random(self.rng.getrandbits(64)))
         self.hooks = HookRunner(self, self.network, Random(self.rng.getrandbits(64)))
+        self.jobs = JobRunner(self)
         self.steps = StepRunner(self, Random(self.rng.getrandbits(64)))
         drawn = self.rng.getstate()
         self.programs = ProgramRunner(self, Random(self.rng.getrandbits(64)))
@@ -141,6 +144,11 @@ class World(Kernel):
         self.feed(machine, inputs.Start())
         self.network.subscribe(machine, members=False)
 
+    def kill(self, machine: Machine) -> None:
+        """End a process, and with it its master job."""
+        Kernel.kill(self, machine)
+        self.jobs.forget(machine)
+
     def configured(self, config: NodeConfig) -> NodeConfig:
         """Return the configuration of a starting node. A scenario may adjust it."""
         return config
@@ -220,8 +228,10 @@ class World(Kernel):
                 self.hooks.begin(machine, effect)
             case effects.StopHooks():
                 pass  # the worst that an application can do is to continue
-            case effects.RunMasterJobs() | effects.StopMasterJobs():
-                raise AssertionError("only the programs in `peers/service.py` have master jobs")
+            case effects.RunMasterJobs():
+                self.jobs.begin(machine, effect.epoch)
+            case effects.StopMasterJobs():
+                self.jobs.cancel(machine)
             case effects.ConvertDocuments():
                 self.application.convert(machine, effect)
 

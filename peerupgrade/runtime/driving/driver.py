@@ -49,7 +49,6 @@ from peerupgrade.core.messages.inputs import (
     BroadcastReceived,
     Input,
     LockReplied,
-    MasterJobsEnded,
     MemberMessagesReceived,
     PacketReceived,
     Persisted,
@@ -130,6 +129,8 @@ class Driver:
         application: Application,
         guards: Guards,
         on_input: Callable[[Sequence[Emit]], None],
+        *,
+        stop_timeout_s: float = 0.0,
     ) -> None:
         self._core = core
         self._ports = ports
@@ -138,9 +139,7 @@ class Driver:
         self.runner = ApplicationRunner(
             application, ports.store, self.feed, self.tasks, guards, lease_s=lease_s
         )
-        self._jobs = MasterJobRunner(
-            lambda: application.master_jobs, partial(self.feed, MasterJobsEnded())
-        )
+        self._jobs = MasterJobRunner(lambda: application.master_jobs, self.feed, stop_timeout_s)
         self._raises = RaiseLog(ports.store, self.spawn)
         self._steps = StepTimes()
         self._measured = application.measured

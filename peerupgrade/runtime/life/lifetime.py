@@ -186,7 +186,14 @@ class Lifetime:
         self.guards.attach(ports.clock.now_s, self._are_children_drained)
         if isinstance(ports.disk, FileDisk):
             declared.application.turns.endings.path = ports.disk.directory / "install-endings"
-        driver = Driver(core, ports, declared.application, self.guards, self._after_input)
+        driver = Driver(
+            core,
+            ports,
+            declared.application,
+            self.guards,
+            self._after_input,
+            stop_timeout_s=settings.stop_timeout_s,
+        )
         driver.on_tick = self._check_process
         waiters = Waiters()
         self._reaper = Reaper(self._children, ports, driver) if self._children else None

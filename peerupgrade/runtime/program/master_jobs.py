@@ -9,7 +9,9 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeAlias
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.effects import RunMasterJobs
+from peerupgrade.core.messages.inputs import Input, MasterJobExited, MasterJobsEnded
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call, check_callback
 from peerupgrade.runtime.program.guards import current_operation
@@ -19,7 +21,7 @@ MasterJob: TypeAlias = Callable[[int], Awaitable[Any]]
 _log = logging.getLogger("peerupgrade")
 
 _PAUSE_S, _PAUSE_S_MAX = 1.0, 30.0  # before a failed job runs again
-_PATIENCE_S = 10.0  # until a job that has not ended is cancelled again
+_PATIENCE_S_MIN = 10.0  # until a job that has not ended is cancelled again
 
 
 class RegisteredJobs(dict[str, MasterJob]):
@@ -54,14 +56,17 @@ def _is_usable(job: MasterJob) -> bool:
 
 
 class MasterJobRunner:
-    """Runs each job in a task, repeats it after a failure, and calls `ended` after a stop.
+    """Runs each job in a task, repeats it after a failure, and tells the node how it ends.
 
     The tasks are not among the node's own, so a job that refuses to end cannot keep the node from
     closing.
     """
 
-    def __init__(self, jobs: Callable[[], RegisteredJobs], ended: Callable[[], None]) -> None:
-        self._jobs, self._ended, self._loop = jobs, ended, asyncio.get_running_loop()
+    def __init__(
+        self, jobs: Callable[[], RegisteredJobs], feed: Callable[[Input], None], stop_s: float
+    ) -> None:
+        self._jobs, self._feed, self._loop = jobs, feed, asyncio.get_running_loop()
+        self._patience_s = max(stop_s, _PATIENCE_S_MIN)
         self._wanted: set[str] = set()
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
@@ -85,7 +90,7 @@ class MasterJobRunner:
             _log.info("Cancelling the master job %r.", name)
             self._cancel(name)
         if not self._tasks:
-            self._loop.call_soon(self._ended)
+            self._loop.call_soon(self._feed, MasterJobsEnded())
 
     def _start(self, name: str, epoch: int, pause_s: float) -> None:
         task = self._tasks[name] = self._loop.create_task(self._work(name, epoch), name=name)
@@ -109,23 +114,33 @@ class MasterJobRunner:
             if error is not None:
                 _log.error("The master job %r has failed while it ended.", name, exc_info=error)
             if not self._tasks:
-                self._ended()
-        elif error is not None or task.cancelled():  # some programs cancel all tasks
-            pause_s = _PAUSE_S if self._loop.time() > began_s + _PAUSE_S_MAX else pause_s
-            if error is not None:
-                failed = "The master job %r has failed, and will run again in %.0f s."
-                _log.error(failed, name, pause_s, exc_info=error)
+                self._feed(MasterJobsEnded())
+            return
+        ran_s = self._loop.time() - began_s
+        pause_s = _PAUSE_S if ran_s > _PAUSE_S_MAX else pause_s
+        if error is not None:
+            failed = "The master job %r has failed, and will run again in %.0f s."
+            _log.error(failed, name, pause_s, exc_info=error)
+        elif task.cancelled():  # some programs cancel all tasks
+            error = asyncio.CancelledError("the program has cancelled the job's task")
+        if error is not None:
             again = partial(self._start, name, epoch, min(2 * pause_s, _PAUSE_S_MAX))
             self._timers[name] = self._loop.call_later(pause_s, again)
+        self._feed(MasterJobExited(name, "" if error is None else _told(error), ran_s, pause_s))
 
     def _cancel(self, name: str) -> None:
         self._tasks[name].cancel()
-        self._timers[name] = self._loop.call_later(_PATIENCE_S, self._cancel_again, name)
+        self._timers[name] = self._loop.call_later(self._patience_s, self._cancel_again, name)
 
     def _cancel_again(self, name: str) -> None:
         _log.warning(
             "The master job %r still runs %.0f s after it was cancelled, so it is cancelled again."
-            " Make sure that it lets asyncio.CancelledError pass.",
-            *(name, _PATIENCE_S),
+            " Let asyncio.CancelledError pass, or raise stop_timeout_s if it needs longer to end.",
+            *(name, self._patience_s),
         )
         self._cancel(name)
+
+
+def _told(error: BaseException) -> str:
+    """Return an error as one line that other nodes may show."""
+    return " ".join(masked(f"{type(error).__name__}: {error}").split()).removesuffix(":")

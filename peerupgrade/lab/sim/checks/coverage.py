@@ -187,7 +187,8 @@ INVARIANTS: Mapping[str, str] = {
         " node, or gets an epoch that does not fence the previous master."
     ),
     "S61 a master job runs": (
-        "No node runs a master job although one could, or the job keeps a rollout from ending."
+        "No node runs a master job although one could, even beside a dead host. Or a failing job"
+        " stays on its node or circles among all, or the job keeps a rollout from ending."
     ),
     "S62 the store keeps no program down": (
         "With a dead host and no operator, a program stays down although it would serve without the"

@@ -12,15 +12,17 @@ from collections.abc import Callable
 from functools import partial
 from random import Random
 
+from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS
 from peerupgrade.core.messages import inputs
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.core.rollout import commands
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.faults import FAULTS, Injection
+from peerupgrade.lab.sim.job_runner import ENDING_S
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.machine import Machine
-from peerupgrade.lab.sim.peers.service import ENDING_S, STARTUP_S, Service
+from peerupgrade.lab.sim.peers.service import STARTUP_S, Service
 
 _NODES, _EPISODES, _FAULTS = 4, 3, 6
 _NEWS_S, _DOWN_S, _HEAL_S = 0.1, 17.0, 40.0
@@ -47,6 +49,7 @@ class PeerStory:
         )
         self.world = Service(config, rng, lambda *_: None, tracing=tracing)
         self.world.quarantine_s, self.world.steps.unknown = rng.choice((5.0, 3.5)), 0.0
+        self.world.store.skew_ms = EPOCHS_BEGIN_MS  # a clock that is roughly right
         self._rng, self._coverage, self._gossips = rng, coverage, bool(config.gossip_s)
         self._machines = [self.world.add(f"p{number}", 0) for number in range(_NODES)]
         self._bystanders: list[Machine] = []
@@ -60,11 +63,10 @@ class PeerStory:
             world.start(machine)
         episodes: list[Callable[[Machine], None]] = [self._deploy, self._death, self._outage]
         episodes += [self._no_gossip, self._partition, self._freeze, self._maintenance]
-        if not world.config.bake_s:
-            episodes.append(self._rollout)
+        episodes += [self._failures, self._new_store if world.config.bake_s else self._rollout]
         self._heal()
         for episode in (*rng.choices(episodes, k=_EPISODES), self._storm):
-            victim = rng.choice((*world.running, rng.choice(self._machines)))
+            victim = rng.choice((*world.jobs.running, rng.choice(self._machines)))
             self._bystanders = [other for other in self._machines if other is not victim]
             world.narrate(f"episode: {episode.__name__.strip('_')} of {victim.name}")
             episode(victim)
@@ -138,14 +140,46 @@ class PeerStory:
 
     def _maintenance(self, victim: Machine) -> None:
         world = self.world
-        world.ending_s = 2 * world.config.ttl_s
+        world.jobs.ending_s = 2 * world.config.ttl_s
         world.feed(victim, self._rng.choice((inputs.Resign(), inputs.DetailsChanged(labels={}))))
         world.feed(victim, inputs.DetailsChanged(labels={"state": f"{world.agenda.now_s}"}))
         world.feed(victim, inputs.SetAway(away=True))
-        self._run(world.ending_s)
+        self._run(world.jobs.ending_s)
         self._expect(victim, 1.0, is_offered=False)
         world.feed(victim, inputs.SetAway(away=False))
-        world.ending_s = ENDING_S
+        world.jobs.ending_s = ENDING_S
+
+    def _failures(self, _victim: Machine) -> None:
+        """Let the job fail on some machines or on all, and later on others."""
+        world, rng, jobs = self.world, self._rng, self.world.jobs
+        for _ in range(2):
+            broken = {
+                *jobs.running,
+                *rng.sample(world.with_job, rng.randint(0, len(world.with_job))),
+            }
+            fails_s, starts = rng.choice((0.01, 0.01, 5.0)), jobs.starts
+            jobs.broken = dict.fromkeys(broken, fails_s)
+            self._run(len(broken) * (3 * fails_s + 6.0) + 10.0)
+            if jobs.starts - starts > min(len(broken), len(world.with_job) - 1):
+                raise ViolationError("S61: a failing job sends the role round in circles")
+            if len(broken) < len(world.with_job) and not set(jobs.running) - broken:
+                raise ViolationError(
+                    "S61: the job keeps failing, although another node could run it"
+                )
+            jobs.broken = {}
+            self._run(75.0)
+
+    def _new_store(self, _victim: Machine) -> None:
+        """Replace all containers and the store, so that nothing remembers an epoch."""
+        self._bystanders = []
+        for machine in self._machines:
+            self.world.kill(machine)
+        self.world.store.wipe()
+        self.world.store.restart()
+        for server in self.world.locks:
+            server.wipe()
+        for machine in self._machines:
+            self.world.start(machine)
 
     def _rollout(self, _victim: Machine) -> None:
         world, rng, self._bystanders = self.world, self._rng, []
@@ -231,7 +265,7 @@ class PeerStory:
             others = {name: facts for name, facts in truth.items() if name != watcher.name}
             if len(truth) < _NODES or listed != others:
                 return f"S59: {watcher.name} keeps offering {listed}"
-        return "" if self.world.running else "S61: no node runs the job"
+        return "" if self.world.jobs.running else "S61: no node runs the job"
 
 
 def _offered(watcher: Machine) -> dict[str, Peer]:

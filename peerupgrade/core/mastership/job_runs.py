@@ -1,0 +1,91 @@
+"""Keeps this node's account of its master jobs, which it reports as a member (R78).
+
+Theory of operation: a job is failing after three failures in a row. A run ends that row if it lasts
+clearly longer than the failed ones did, because a job may need a minute to fail on a timeout. When
+the node stops running its jobs, only the failing ones stay in the account. Later masters so learn
+where a job was tried already; see `successor`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from peerupgrade.core.messages.inputs import MasterJobExited
+from peerupgrade.core.model.member import JobRun, JobState
+
+_FAILURES = 3
+_STEADY_S, _STEADY_S_MAX = 30.0, 300.0
+_ERROR_CHARS_MAX = 300
+
+
+class _Failures(Struct, frozen=True):
+    """The failures of one job in a row, on the node's clock."""
+
+    count: int
+    first_s: float
+    longest_s: float  # of the runs that have failed; the first one counts only until the second
+    again_s: float  # when the next run begins
+
+    @property
+    def is_over_at_s(self) -> float:
+        return self.again_s + min(_STEADY_S + 2 * self.longest_s, _STEADY_S_MAX)  # mutant: R78 slow
+
+
+@dataclass(slots=True)
+class JobRuns:
+    """The state of each job that this node runs, and of those that failed when it last did."""
+
+    runs: Mapping[str, JobRun] = field(default_factory=dict)
+    _failures: Mapping[str, _Failures] = field(default_factory=dict)
+    _zero_ms: float = 0.0  # the store's clock when the node's clock showed 0
+
+    def began(self, now: float, now_ms: int, names: tuple[str, ...]) -> None:
+        """Note that jobs run, unless they do already. `now_ms` is the store's clock."""
+        self._zero_ms = now_ms - now * 1000
+        for name in names:
+            if name not in self.runs or self.runs[name].until_ms:
+                self._note(name, JobState.RUNNING, now)
+
+    def exited(self, now: float, event: MasterJobExited) -> None:
+        """Note that a job has returned or failed without being cancelled."""
+        before = self._forget_failures(event.name)
+        if not event.error:
+            self._note(event.name, JobState.RETURNED, now)
+            return
+        row = _Failures(1, now, event.ran_s, now + event.pause_s)
+        if before is not None:
+            longest_s = max(event.ran_s, before.longest_s if before.count > 1 else 0.0)
+            row = replace(row, count=before.count + 1, first_s=before.first_s, longest_s=longest_s)
+        self._failures = {**self._failures, event.name: row}
+        if row.count == _FAILURES:
+            self._note(event.name, JobState.FAILING, row.first_s - row.longest_s)
+        if row.count >= _FAILURES:
+            failing = replace(self.runs[event.name], error=event.error[:_ERROR_CHARS_MAX])
+            self.runs = {**self.runs, event.name: failing}
+
+    def follow(self, now: float) -> None:
+        """Note which jobs work again."""
+        for name, row in self._failures.items():
+            if now >= row.is_over_at_s:  # mutant: R78 recovered
+                self._forget_failures(name)
+                self._note(name, JobState.RUNNING, row.again_s)
+
+    def ended(self, now: float) -> None:
+        """Note that this node has stopped running its jobs."""
+        failing = (run for run in self.runs.values() if run.state is JobState.FAILING)
+        self.runs = {run.name: replace(run, until_ms=self._ms(now)) for run in failing}
+        self._failures = {}
+
+    def _forget_failures(self, name: str) -> _Failures | None:
+        self._failures = dict(self._failures)  # a copy of the node shares the old mapping
+        return self._failures.pop(name, None)
+
+    def _note(self, name: str, state: JobState, since_s: float) -> None:
+        self.runs = {**self.runs, name: JobRun(name, state, self._ms(since_s))}
+
+    def _ms(self, at_s: float) -> int:
+        return round(self._zero_ms + at_s * 1000)
