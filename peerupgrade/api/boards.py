@@ -15,7 +15,13 @@ from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from peerupgrade.api.concerns import make_headline, shown_concerns, shown_headline, stopped_by
+from peerupgrade.api.concerns import (
+    failures_of,
+    make_headline,
+    shown_concerns,
+    shown_headline,
+    stopped_by,
+)
 from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.responses import (
     cluster_response,
@@ -134,7 +140,7 @@ class _Latest:
             why=_timeless(why),
             headline=replace(
                 make_headline(
-                    why.blockers, upgrade.rollout, members, report.now_ms, upgrade.failed_starts
+                    why.blockers, upgrade.rollout, members, report.now_ms, failures_of(upgrade)
                 ),
                 shown_text=shown_headline(why.blockers, upgrade, members).text,
                 stopped=stopped_by(upgrade) is not None,

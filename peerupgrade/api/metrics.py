@@ -29,7 +29,7 @@ from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import HealthState, MembershipState
+from peerupgrade.core.model.member import HealthState, JobState, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.progress import rollout_states
@@ -56,6 +56,17 @@ class MetricName(Described):
     PROGRAM_RESTARTS = (
         "program_restarts_total",
         "Unexpected exits of the program since the agent started.",
+    )
+    JOB_WORKS = (
+        "master_job_works",
+        "1 if a master job runs or has returned on this node; 0 if not, or if it keeps failing.",
+        "name",
+    )
+    JOB_AGE = (
+        "master_job_age_seconds",
+        "Seconds since a master job on this node began to be running, failing or returned.",
+        "name",
+        "state",
     )
     STORE_ANSWERS = "store_answers", "1 if the store answers this node."
     STORE_REQUEST = (
@@ -165,12 +176,29 @@ def _node(status: NodeStatus) -> Iterator[Metric]:
 def _cluster(status: NodeStatus, report: ClusterReport) -> Iterator[Metric]:
     yield _gauge(MetricName.STORE_ANSWERS, float(report.live))
     yield _blocker_ages(report)
+    yield from _jobs(status, report)
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else status.record
     if record is not None:
         yield from _record(record, report.now_ms)
     if snapshot is not None:
         yield from _members(snapshot)
+
+
+def _jobs(status: NodeStatus, report: ClusterReport) -> Iterator[Metric]:
+    """Build the metrics of this node's jobs. The master adds those that only other members have."""
+    jobs = {**{job.name: None for job in report.jobs}, **status.jobs}
+    works = [
+        ({"name": name}, float(run is not None and run.state is not JobState.FAILING))
+        for name, run in jobs.items()
+    ]
+    ages = [
+        ({"name": run.name, "state": str(run.state)}, _age_s(run.since_ms, report.now_ms))
+        for run in filter(None, jobs.values())
+    ]
+    if jobs:
+        yield _labelled(MetricName.JOB_WORKS, works)
+        yield _labelled(MetricName.JOB_AGE, ages)
 
 
 def _measured(measured: Measurements, guarded: int) -> Iterator[Metric]:

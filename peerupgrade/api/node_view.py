@@ -13,6 +13,7 @@ from peerupgrade.api.node_output import NodeEvent, OutputLine
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.master_jobs import JobStatus, job_statuses
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
@@ -49,6 +50,13 @@ class ClusterReport:
     snapshot: Snapshot | None
     now_ms: int
     liveness: Liveness = ALL_ALIVE
+
+    @property
+    def jobs(self) -> list[JobStatus]:
+        """The master jobs of the members."""
+        if self.snapshot is None:
+            return []
+        return job_statuses(self.snapshot, self.liveness, is_live=self.live)
 
 
 class NodeView(Protocol):

@@ -21,6 +21,7 @@ def plain_page(cluster: Cluster, members: Members, why: Why, upgrade: Upgrade) -
         ("rising to", cluster.raising_to or "-"),
         ("data version", cluster.data or "-"),
         ("master", cluster.master or "none"),
+        *((f"job {job.name}", f"{job.state} on {job.node or 'no node'}") for job in cluster.jobs),
         ("hold", f"{cluster.hold.by}: {cluster.hold.reason}" if cluster.hold else "none"),
         ("as of", cluster.as_of or "-"),
     )

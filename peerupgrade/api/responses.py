@@ -168,6 +168,7 @@ def cluster_response(
             map(_collection_progress, progress.conversion_progress(snapshot, snapshot.now_ms))
         ),
         steps=tuple(map(_hook_progress, progress.hook_progress(snapshot, snapshot.now_ms))),
+        jobs=tuple(map(status.MasterJob.of, report.jobs)),
         blocker_count=len(report.blockers),
     )
 
@@ -215,6 +216,11 @@ def why_response(
         found = (
             refused_release(snapshot, report.now_ms),
             *failed_applications(snapshot, report.now_ms, report.liveness.is_alive),
+            *(
+                (job.name, f"{job.problem}: {job.note}", job.remedy)
+                for job in report.jobs
+                if job.remedy
+            ),
         )
         warnings = (*warnings, *(Finding("warning", *one) for one in found if one is not None))
     return status.Why(
@@ -530,6 +536,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         warnings=(*_mixed_releases(snapshot), *_warnings(snapshot, view)),
         blockers=_blockers(report.blockers),
         failed_starts=failed,
+        failed_jobs=tuple(job.problem for job in report.jobs if job.needs_operator),
     )
 
 

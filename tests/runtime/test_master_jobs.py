@@ -1,16 +1,22 @@
 """A master job runs on one node at a time, and ends before that node gives up its work."""
 
 import asyncio
+import threading
 from contextlib import suppress
 
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings
+from peerupgrade.api.concerns import shown_headline
+from peerupgrade.api.metrics import metrics_text
+from peerupgrade.api.responses import cluster_response, upgrade_response, why_response
 from peerupgrade.core.rollout.commands import StartTask
 from peerupgrade.testing import rolling
+from tests.support.guide import load
 from tests.support.waiting import until
 
 USUAL = {"lock_ttl_s": 3}
+WORKS = "peerupgrade_master_job_works"
 
 
 class Sweeper:
@@ -34,11 +40,13 @@ class Sweeper:
                     self.log.append(f"end {node.settings.name}")
 
 
-def with_jobs(running, *names):
+def with_jobs(running, *names, failing=""):
     def release(node):
         for name in names:
 
             async def job(epoch, name=name):
+                if name in failing:
+                    raise OSError("no route to postgres://app:hunter2@db/shop\n  try later")
                 running.add(entry := (node.settings.name, name))
                 try:
                     await asyncio.Event().wait()
@@ -113,6 +121,142 @@ async def test_releases_with_different_jobs_agree_on_a_master(cluster, old, new,
     await cluster.advance(seconds=60)
     assert running == {(winner, job) for job in {"old": old, "new": new}[winner]}
     assert cluster.store.state.record.epoch <= 2
+
+
+async def test_a_new_master_begins_no_job_that_it_gives_up_at_once(cluster, caplog):
+    caplog.set_level("INFO")
+    await cluster.start("few", "1.0", with_jobs(set(), "x"), **USUAL)
+    many = await cluster.start("many", "1.0", with_jobs(set(), "y", "z"), **USUAL)
+    await cluster.start("dead", "1.0", **USUAL)
+    await cluster.advance(seconds=10)
+    caplog.clear()
+    cluster.store.restart()
+    await many.operations.resign()
+    await cluster.advance(seconds=20)
+    assert "Starting the master job 'y'" in caplog.text
+    assert "Starting the master job 'x'" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("others", "expected"),
+    [
+        ({"b": ("1.0", "xy")}, {("b", "x"), ("b", "y")}),
+        ({"b": ("1.0", "x")}, {("a", "y")}),
+        ({"b": ("1.0", "xy"), "c": ("1.5", "pq")}, {("a", "y")}),
+    ],
+)
+async def test_a_failing_job_moves_only_if_the_other_jobs_go_on(cluster, others, expected):
+    running = set()
+    for name, (version, jobs) in others.items():
+        await cluster.start(name, version, with_jobs(running, *jobs), **USUAL)
+    await cluster.start("a", "2.0", with_jobs(running, "x", "y", failing="x"), **USUAL)
+    await cluster.advance(seconds=20)
+    await cluster.start("late", "1.0", **USUAL)
+    epoch = cluster.store.state.record.epoch
+    await cluster.advance(minutes=5)
+    assert (running, cluster.store.state.record.epoch) == (expected, epoch)
+
+
+async def operators_view(node):
+    report, status = await node.operations.report(), node.status()
+    cluster, upgrade = cluster_response(report, status, None), upgrade_response(report, None)
+    assert not upgrade.blockers
+    metrics = metrics_text(node.operations).splitlines()
+    return (
+        [(job.name, job.state, job.node) for job in cluster.jobs],
+        [warning.text for warning in why_response(report).warnings],
+        shown_headline(upgrade.blockers, upgrade).text,
+        [line.removeprefix(WORKS) for line in metrics if line.startswith(WORKS)],
+    )
+
+
+async def test_an_operator_sees_where_a_job_runs_and_since_when(cluster):
+    a, b = [await cluster.start(name, "1.0", with_jobs(set(), "x"), **USUAL) for name in "ab"]
+    await cluster.advance(seconds=100)
+    well = [("x", "running", "a")], [], "All is well"
+    assert await operators_view(a) == (*well, ['{name="x"} 1.0'])
+    assert await operators_view(b) == (*well, ['{name="x"} 0.0'])
+    report = await b.operations.report()
+    assert 99 < (report.now_ms - report.jobs[0].since_ms) / 1000 < 110
+    assert 'age_seconds{name="x",state="running"} 10' in metrics_text(a.operations)
+
+
+async def test_an_operator_sees_a_failing_job_without_its_secrets(cluster):
+    node = await cluster.start("a", "1.0", with_jobs(set(), "x", failing="x"), **USUAL)
+    await cluster.advance(seconds=10)
+    problem = "the master job 'x' keeps failing on a"
+    assert await operators_view(node) == (
+        [("x", "failing", "a")],
+        [f"{problem}: OSError: no route to postgres://***@db/shop try later"],
+        f"Action needed: {problem}",
+        ['{name="x"} 0.0'],
+    )
+
+
+async def test_an_operator_sees_the_job_of_a_second_program(cluster):
+    await cluster.start("mail", "1.0", with_jobs(set(), "x"), **USUAL)
+    node = await cluster.start("shop", "1.0", with_jobs(set(), "y"), **USUAL)
+    await cluster.advance(seconds=10)
+    problem = "no node runs the master job 'x'"
+    assert await operators_view(node) == (
+        [("x", "stopped", ""), ("y", "running", "shop")],
+        [f"{problem}: it is registered on mail, but the master shop has other jobs"],
+        f"Action needed: {problem}",
+        ['{name="x"} 0.0', '{name="y"} 1.0'],
+    )
+
+
+@pytest.mark.parametrize(
+    ("how", "state"),
+    [
+        (lambda cluster, node: cluster.crash("a"), "stopped"),
+        (lambda cluster, node: node.operations.set_away(True), "stopped"),
+        (lambda cluster, node: node.announce_shutdown(), "waiting"),
+    ],
+)
+async def test_an_operator_sees_that_the_only_node_with_a_job_is_missing(cluster, how, state):
+    node = await cluster.start("a", "1.0", with_jobs(set(), "x"), **USUAL)
+    other = await cluster.start("b", "1.0", **USUAL)
+    await cluster.advance(seconds=1)
+    await how(cluster, node)
+    await cluster.advance(seconds=30)
+    report = await other.operations.report()
+    assert [(job.name, job.state) for job in report.jobs] == [("x", state)]
+    assert "no node runs the master job 'x'" in why_response(report).warnings[-1].text
+    master = other if other.status().epoch else node
+    assert f'{WORKS}{{name="x"}} 0.0' in metrics_text(master.operations)
+
+
+@pytest.mark.parametrize("how", ["stop", "away"])
+async def test_a_job_has_the_whole_stop_timeout_for_its_end(cluster, how):
+    sweeper = Sweeper(ending_s=35)
+    node = await cluster.start("a", "1.0", sweeper, stop_timeout_s=40, **USUAL)
+    await cluster.advance(seconds=1)
+    await ENDINGS[how](node)
+    assert sweeper.log == ["begin a", "end a"]
+
+
+@pytest.mark.asyncio
+async def test_the_guides_recipe_ends_a_job_only_after_its_thread():
+    in_thread, log, go_on = load("in_thread").in_thread, [], threading.Event()
+
+    def work():
+        log.append("began")
+        go_on.wait(60)
+        log.append("ended")
+
+    node = Node(Settings(standalone=True, installed="1.0"))
+
+    @node.while_master
+    async def sweep(epoch):
+        assert await in_thread(lambda: 7) == 7
+        await in_thread(work)
+        log.append("went on")
+
+    async with node:
+        await until(lambda: log)
+        asyncio.get_running_loop().call_later(0.5, go_on.set)
+    assert log == ["began", "ended"]
 
 
 async def test_a_node_without_the_job_gets_the_role_for_its_migration(cluster):

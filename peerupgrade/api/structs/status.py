@@ -288,6 +288,23 @@ class DegradedMember(Response, frozen=True, kw_only=True):
     health: Health | None = None
 
 
+class MasterJob(Response, frozen=True, kw_only=True):
+    """A coroutine that a member has registered with `while_master`.
+
+    Attributes:
+        state: `running`, `failing` or `returned` on the node `node`. Otherwise `waiting` if it
+            should begin by itself, `stopped` if it needs an operator, or `unknown`.
+        note: The latest error of a failing job, or why no node is known to run the job.
+    """
+
+    name: str = ""
+    state: str = ""
+    node: str = ""
+    since: str | None = None
+    since_ms: int | None = None
+    note: str = ""
+
+
 class Cluster(ClusterRecord, frozen=True, kw_only=True):
     """The state of the cluster, with a summary of its members, its data and why an upgrade waits.
 
@@ -298,6 +315,7 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
         degraded: The members that do not serve.
         collections, steps: The progress of data conversions, and of functions that run once, such
             as migrations; null if the store has never answered.
+        jobs: The master jobs of the members.
         blocker_count: The number of reasons why the upgrade has not finished.
     """
 
@@ -308,6 +326,7 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
     degraded: tuple[DegradedMember, ...] = ()
     collections: tuple[CollectionProgress, ...] | None = None
     steps: tuple[StepProgress, ...] | None = None
+    jobs: tuple[MasterJob, ...] = ()
     blocker_count: int | None = None
 
 

@@ -153,6 +153,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
         accepted: Only in the response to a command, the rollout to follow. The other fields may
             show an earlier or a later one.
         failed_starts: One clause for each node that has failed to start. These block no upgrade.
+        failed_jobs: One clause for each master job that needs an operator. These block none either.
     """
 
     acting: str | None = None
@@ -166,6 +167,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     blockers: tuple[Blocker, ...] = ()
     failed_starts: tuple[str, ...] = ()
+    failed_jobs: tuple[str, ...] = ()
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):

@@ -513,6 +513,7 @@ const DRAWN = {
         tiles(members)),
       concerns(),
       part("warnings", state.why.warnings.map((one) => h("p", {}, h("strong", {}, `Warning about ${one.subject}: `), `${one.text}. What to do: ${one.hint}`))),
+      part("jobs", cluster.jobs?.length ? [h("h2", {}, "Master jobs"), table(["Job", "State", "Node", "For", "Note"], cluster.jobs.map((one) => [one.name, one.state, one.node || "-", since(one.since_ms), one.note]))] : null),
       part("details", h("h2", {}, "Details"),
         h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${reasonOf(cluster.hold)}`),
         filterField("Find nodes"), memberTable(members)),

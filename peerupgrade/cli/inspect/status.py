@@ -240,6 +240,10 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
     yield "settled", yes_no(cluster.settled)
     master = "none" if cluster.member_count == 0 else plain(cluster.master)  # the last one has left
     yield "master", f"{master} (epoch {cluster.epoch})"
+    for job in cluster.jobs:
+        where = f" on {plain(job.node)} for {age(job.since_ms, now_ms)}" if job.node else ""
+        note = f": {plain(job.note)}" if job.note else ""
+        yield "job", f"{plain(job.name)}: {plain(job.state)}{where}{note}"
     yield from _upgrade_lines(cluster, "unfinished" if stopped_by(upgrade) else "in progress")
     if upgrade.rollout is not None:
         yield from _rollout_lines(upgrade.rollout, headline, now_ms)

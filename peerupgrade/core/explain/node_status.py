@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
+from msgspec import field
 from msgspec.structs import replace
 
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.messages.replies import Failed, Refused
-from peerupgrade.core.model.member import Health
+from peerupgrade.core.model.member import Health, JobRun
 from peerupgrade.core.model.old_names import OldNodeStatus
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
@@ -57,6 +58,8 @@ class NodeStatus(OldNodeStatus, frozen=True):
         stays_available: Whether the program keeps serving although the node does not operate. Only
             ephemeral nodes, which come and go in containers, allow that.
         keeps_program: Whether the program may keep running while the node is upgraded.
+        jobs: The program's master jobs by name, each with its state on this node; None if the node
+            does not run it.
     """
 
     name: str
@@ -87,6 +90,7 @@ class NodeStatus(OldNodeStatus, frozen=True):
     unconfirmed: bool = False
     keeps_program: bool = False
     stays_available: bool = False
+    jobs: Mapping[str, JobRun | None] = field(default_factory=dict)
 
     @property
     def ready(self) -> bool:
@@ -109,6 +113,7 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
     health = membership.health
     if health is not None:  # restarts are reported to the store less often
         health = replace(health, restarts=node.prober.restarts)
+    runs = {name: run for name, run in node.jobs.account.runs.items() if not run.until_ms}
     return NodeStatus(
         name=node.config.id,
         state=membership.state,
@@ -138,6 +143,7 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
         unconfirmed=membership.is_unconfirmed,
         keeps_program=membership.is_program_kept,
         stays_available=is_available and membership.operating is None,
+        jobs=dict.fromkeys(membership.process.jobs) | runs,
     )
 
 

@@ -41,6 +41,14 @@ groups:
           summary: "{{ $labels.job }} has {{ $value }} masters"
           description: "No upgrade can finish. Check the store and the lock servers: peerupgrade doctor"
 
+      - alert: MasterJobDoesNotWork
+        expr: max by (job, name) (peerupgrade_master_job_works) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the master job {{ $labels.name }} keeps failing, or no node runs it"
+          description: "To see why, and what to do: peerupgrade why"
+
       # A dead agent exports nothing, so none of the other alerts can fire for it.
       - alert: AgentDown
         expr: up == 0 and on (job, instance) last_over_time(peerupgrade_node_ready[1d])

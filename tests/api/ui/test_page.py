@@ -17,6 +17,7 @@ from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.api.ui import asset
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.requests import SetHold
+from peerupgrade.core.model.member import JobRun, JobState, ProcessReport
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.commands import AbortRollout
@@ -154,6 +155,19 @@ def test_texts_of_the_cluster_are_never_markup(open_page, node, url):
     page.wait_for_selector("table")
     assert evil in page.inner_text("main")
     assert page.query_selector("img") is None
+
+
+def test_it_shows_the_master_jobs(open_page, node, url):
+    failing = JobRun("sweep", JobState.FAILING, NOW_MS - 120_000, error="<b>no route</b>")
+    master = replace(
+        MEMBERS[RECORD.master], process=ProcessReport(jobs=("sweep",), runs=(failing,))
+    )
+    node.knows(members={**MEMBERS, RECORD.master: master})
+    page = open_page(f"{url}/ui")
+    page.wait_for_selector("text=the master job 'sweep' keeps failing")
+    cells = page.locator("section.jobs td").all_inner_texts()
+    assert cells[:3] + cells[4:] == ["sweep", "failing", RECORD.master, "<b>no route</b>"]
+    assert cells[3].startswith("2 m")
 
 
 def test_a_raise_is_drawn(open_page, url):

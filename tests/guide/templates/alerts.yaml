@@ -34,6 +34,20 @@ tests:
               summary: "n2 does not operate"
               description: "To see why: peerupgrade why, on that node"
   - interval: 1m
+    input_series: # one job moves to another node, and the other one ends for good
+      - {series: 'peerupgrade_master_job_works{job="blue",instance="n1",name="sweep"}', values: "1x10 0x50"}
+      - {series: 'peerupgrade_master_job_works{job="blue",instance="n2",name="sweep"}', values: "0x11 1x49"}
+      - {series: 'peerupgrade_master_job_works{job="blue",instance="n1",name="mail"}', values: "1x10 0x50"}
+    alert_rule_test:
+      - {alertname: MasterJobDoesNotWork, eval_time: 12m}
+      - alertname: MasterJobDoesNotWork
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blue, name: mail}
+            exp_annotations:
+              summary: "blue: the master job mail keeps failing, or no node runs it"
+              description: "To see why, and what to do: peerupgrade why"
+  - interval: 1m
     input_series: # blue dies, and service discovery drops one of its targets; green lives
       - {series: 'peerupgrade_node_ready{job="blue",instance="n1"}', values: "1x10 stale"}
       - {series: 'peerupgrade_node_ready{job="blue",instance="n2"}', values: "0x10 stale"}

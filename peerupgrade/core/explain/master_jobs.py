@@ -1,0 +1,126 @@
+"""Tells operators where each master job runs, or why it does not. No job blocks an upgrade."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import Struct
+
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.mastership.successor import outranks
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import JobRun, JobState, Member, MembershipState
+from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.service import is_drained, runnable_jobs
+from peerupgrade.core.model.snapshot import Snapshot
+
+
+class Absence(StrEnum):
+    """Why no node is known to run a job."""
+
+    WAITING = "waiting"  # it should begin by itself
+    STOPPED = "stopped"  # it needs an operator
+    UNKNOWN = "unknown"
+
+
+class JobStatus(Struct, frozen=True):
+    """One master job of the cluster.
+
+    Attributes:
+        node, since_ms: Where it has its state and since when; "" and 0 if no node has begun it.
+        note: The error of a failing job, or the reason for its absence.
+        remedy: What an operator can do; "" if nothing is known to be wrong.
+    """
+
+    name: str
+    state: JobState | Absence
+    node: str = ""
+    since_ms: int = 0
+    note: str = ""
+    remedy: str = ""
+
+    @property
+    def needs_operator(self) -> bool:
+        """True if the job does not work, and waiting will probably not help."""
+        return self.state in (JobState.FAILING, Absence.STOPPED)
+
+    @property
+    def problem(self) -> str:
+        """What is wrong with a job that has a remedy, as a clause."""
+        if self.state is JobState.FAILING:
+            return f"the master job {self.name!r} keeps failing on {self.node}"
+        return f"no node runs the master job {self.name!r}"
+
+
+def job_statuses(snapshot: Snapshot, liveness: Liveness, *, is_live: bool) -> list[JobStatus]:
+    """Return the status of each job that a member has. `is_live` says that the store answers."""
+    holders: dict[str, list[Member]] = {}
+    for member in groups.members_where(snapshot, _has_jobs):
+        for name in member.process.jobs:
+            holders.setdefault(name, []).append(member)
+    if not is_live:
+        note = "the store does not answer, and no job runs on a node that cannot reach it"
+        return [JobStatus(name, Absence.UNKNOWN, note=note) for name in sorted(holders)]
+    master = snapshot.members.get(snapshot.record.master) if snapshot.record else None
+    if master is not None and not _may_live(master, liveness):
+        master = None
+    return [_status(name, master, holders[name], liveness) for name in sorted(holders)]
+
+
+def _status(
+    name: str, master: Member | None, holders: list[Member], liveness: Liveness
+) -> JobStatus:
+    if master is not None and name in runnable_jobs(master) and master.process.runs is None:
+        note = f"the master {master.id} has it, but an older peerupgrade that does not report jobs"
+        return JobStatus(name, Absence.UNKNOWN, note=note)
+    run = _run_on(master, name) if master is not None else None
+    if master is None or run is None or run.until_ms:
+        living = [member for member in holders if _may_live(member, liveness)]
+        state, note, remedy = _absence(name, master, holders, living)
+        return JobStatus(name, state, note=note, remedy=remedy)
+    remedy = ""
+    if run.state is JobState.FAILING:
+        remedy = f"remove the cause, which the log of {master.id} shows; the job is tried again"
+        others = [one.id for one in holders if one is not master and _run_on(one, name)]
+        remedy += f" there, and has failed on {names_in_prose(others)} before" if others else ""
+    return JobStatus(name, run.state, master.id, run.since_ms, run.error, remedy)
+
+
+def _absence(
+    name: str, master: Member | None, holders: list[Member], living: list[Member]
+) -> tuple[Absence, str, str]:
+    """Return the state, the reason and the remedy of a job that no node has begun."""
+    able = [member for member in living if runnable_jobs(member)]
+    if not able and any(map(_is_on_its_way, living)):
+        note = "each node that could run it is starting, stopping or being upgraded"
+        return Absence.WAITING, note, "wait; the job begins after the application's startup"
+    names = names_in_prose([member.id for member in able or holders])
+    if not able:
+        note = f"only {names} can run it, and no such node is in service"
+        return Absence.STOPPED, note, "bring back a node that has the job, or start a new one"
+    lacks_it = master is not None and name not in master.process.jobs
+    if master is not None and lacks_it and not any(outranks(one, master) for one in able):
+        note = f"it is registered on {names}, but the master {master.id} has other jobs"
+        remedy = (
+            "register all jobs in one program, or give each program a cluster of its own;"
+            " if a release has removed the job, finish the upgrade"
+        )
+        return Absence.STOPPED, note, remedy
+    note = "it waits for an election, for a hook of the upgrade, or for a store that has restarted"
+    return Absence.WAITING, note, "wait a few seconds; if it lasts, run: peerupgrade doctor"
+
+
+def _run_on(member: Member, name: str) -> JobRun | None:
+    return next((run for run in member.process.runs or () if run.name == name), None)
+
+
+def _may_live(member: Member, liveness: Liveness) -> bool:
+    return liveness.of(member.id) in (Verdict.ALIVE, Verdict.SUSPECTED)
+
+
+def _is_on_its_way(member: Member) -> bool:
+    return member.membership is MembershipState.SERVING or is_drained(member)
+
+
+def _has_jobs(member: Member) -> bool:
+    return bool(member.process.jobs)
