@@ -187,16 +187,14 @@ def _cluster(status: NodeStatus, report: ClusterReport) -> Iterator[Metric]:
 
 def _jobs(status: NodeStatus, report: ClusterReport) -> Iterator[Metric]:
     """Build the metrics of this node's jobs. The master adds those that only other members have."""
-    jobs = {**{job.name: None for job in report.jobs}, **status.jobs}
-    works = [
-        ({"name": name}, float(run is not None and run.state is not JobState.FAILING))
-        for name, run in jobs.items()
-    ]
+    names = sorted({*status.jobs, *(job.name for job in report.jobs)})
+    working = {run.name for run in status.job_runs if run.state is not JobState.FAILING}
+    works = [({"name": name}, float(name in working)) for name in names]
     ages = [
         ({"name": run.name, "state": str(run.state)}, _age_s(run.since_ms, report.now_ms))
-        for run in filter(None, jobs.values())
+        for run in status.job_runs
     ]
-    if jobs:
+    if names:
         yield _labelled(MetricName.JOB_WORKS, works)
         yield _labelled(MetricName.JOB_AGE, ages)
 

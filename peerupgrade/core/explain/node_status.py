@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
-from msgspec import field
 from msgspec.structs import replace
 
 from peerupgrade.core.membership.knowledge import NodeState
@@ -58,8 +57,8 @@ class NodeStatus(OldNodeStatus, frozen=True):
         stays_available: Whether the program keeps serving although the node does not operate. Only
             ephemeral nodes, which come and go in containers, allow that.
         keeps_program: Whether the program may keep running while the node is upgraded.
-        jobs: The program's master jobs by name, each with its state on this node; None if the node
-            does not run it.
+        jobs: The names of the program's master jobs.
+        job_runs: The state of each job that this node runs as the master.
     """
 
     name: str
@@ -90,7 +89,8 @@ class NodeStatus(OldNodeStatus, frozen=True):
     unconfirmed: bool = False
     keeps_program: bool = False
     stays_available: bool = False
-    jobs: Mapping[str, JobRun | None] = field(default_factory=dict)
+    jobs: tuple[str, ...] = ()
+    job_runs: tuple[JobRun, ...] = ()
 
     @property
     def ready(self) -> bool:
@@ -113,7 +113,6 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
     health = membership.health
     if health is not None:  # restarts are reported to the store less often
         health = replace(health, restarts=node.prober.restarts)
-    runs = {name: run for name, run in node.jobs.account.runs.items() if not run.until_ms}
     return NodeStatus(
         name=node.config.id,
         state=membership.state,
@@ -143,7 +142,8 @@ def node_status(node: NodeCore, now: float) -> NodeStatus:
         unconfirmed=membership.is_unconfirmed,
         keeps_program=membership.is_program_kept,
         stays_available=is_available and membership.operating is None,
-        jobs=dict.fromkeys(membership.process.jobs) | runs,
+        jobs=membership.process.jobs,
+        job_runs=tuple(run for run in membership.process.runs or () if not run.until_ms),
     )
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from random import Random
 
-from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS
+from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS, LockState
 from peerupgrade.core.messages import inputs
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.core.rollout import commands
@@ -177,7 +177,7 @@ class PeerStory:
         self.world.store.wipe()
         self.world.store.restart()
         for server in self.world.locks:
-            server.wipe()
+            server.state = LockState()
         for machine in self._machines:
             self.world.start(machine)
 
