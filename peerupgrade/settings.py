@@ -478,7 +478,9 @@ class Settings:
         Labels are names with values that describe a node, for example to choose the order of an
         upgrade.
         """
-        return {**self.labels, "build": self.build} if self.build else dict(self.labels)
+        labels = {**self.labels, "build": self.build} if self.build else self.labels
+        # msgspec cannot encode a subclass of `str`, and `str()` would return an enum's name.
+        return {str.__str__(name): str.__str__(text) for name, text in labels.items()}
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> str | tuple[Any, ...]:
         """Let a pickled copy remember whether `on_stop` was given."""

@@ -3,9 +3,11 @@
 import asyncio
 from collections import Counter
 from contextlib import AsyncExitStack, aclosing
+from http import HTTPMethod
 from pathlib import Path
 from unittest.mock import patch
 
+import msgspec
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings, UnavailableError
@@ -163,6 +165,44 @@ def test_wrong_labels_change_nothing(labels):
     with pytest.raises(ConfigError, match="labels"):
         node.update_labels(labels)
     assert node.settings.labels == {"x": "1"}
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("port", 8000), ("tls", True), ("id", b"7"), ("ports", ["1"]), (1, "x")]
+)
+def test_a_label_that_is_not_text_is_named(name, value):
+    node = Node(Settings(name="a", installed="1.0", labels={"long": "x" * 128}))
+    with pytest.raises(ConfigError, match="names and values must be text") as running:
+        node.update_labels({name: value})
+    with pytest.raises(ConfigError) as at_first:
+        Settings(name="a", installed="1.0", labels={name: value})
+    assert f"{name!r}: {value!r}" in running.value.message
+    assert at_first.value.message == running.value.message
+
+
+async def test_a_label_may_be_of_a_subclass_of_text(cluster):
+    class Safe(str):
+        __slots__ = ()
+
+    a, b = await cluster.start("a", "1.0"), await cluster.start("b", "1.0")
+    b.update_labels({Safe("x"): Safe("1"), "method": HTTPMethod.GET})
+    await cluster.advance(seconds=1)
+    (peer,) = await a.peers()
+    assert msgspec.json.encode(peer.labels) == b'{"x":"1","method":"GET"}'  # as for a real store
+
+
+async def test_each_caller_has_labels_of_its_own(cluster):
+    a, b = await cluster.start("a", "1.0"), await cluster.start("b", "1.0", labels={"x": "1"})
+    async with aclosing(a.watch_peers()) as one, aclosing(a.watch_peers()) as other:
+        (await a.peers())[0].labels["x"] = "changed by a caller"
+        (await anext(one))[0].labels["y"] = "added by a watcher"
+        assert (await anext(other))[0].labels == {"x": "1"}
+        assert (await a.peers())[0].labels == {"x": "1"}
+        await cluster.start("c", "1.0")
+        assert (await anext(one)).changed == ()
+        await b.stop()
+        (await anext(one)).left[0].labels.clear()
+        assert (await anext(other)).left[0].labels == {"x": "1"}
 
 
 @pytest.mark.parametrize("changes", [1, 2])

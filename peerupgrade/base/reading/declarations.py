@@ -211,6 +211,14 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
     # Masked before it is cut, because half a URL could not be recognized.
     given = f"of the type {type(value).__name__}" if hidden else masked(repr(value))[:100]
     wanted = expected(kind)
+    if wanted.startswith("a table") and isinstance(value, Mapping) and not hidden:
+        for name, item in value.items():
+            if not (isinstance(name, str) and isinstance(item, str)):
+                entry = masked(f"{name!r}: {item!r}")[:100]
+                raise ConfigError(
+                    f"{what} has {entry}, but its names and values must be text",
+                    hint='give them in quotes, such as "8000" instead of 8000',
+                )
     if wanted.startswith("text") and not isinstance(value, str | None):
         wanted += ', in quotes, such as "1.10"'
     raise ConfigError(f"{what} is {given}", hint=f"give {wanted}")

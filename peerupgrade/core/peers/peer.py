@@ -21,7 +21,7 @@ class Peer(Struct, frozen=True):
     Attributes:
         name: Its name.
         address: Its setting `address`, or else the URL of its HTTP interface; "" if it has neither.
-        labels: Its labels. Use one to say where your program listens.
+        labels: A copy of its labels. Use one to say where your program listens.
         zone: Its zone.
         installed, lowest_supported: Its release, and the oldest version that this supports.
         operating: The version that it behaves as. It is None while the peer should not be called:

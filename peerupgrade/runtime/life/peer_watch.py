@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 
+from msgspec.structs import replace
+
 from peerupgrade.core.messages.inputs import WatchPeers
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.errors import UnavailableError
@@ -25,7 +27,7 @@ async def read_peers(connected: ConnectedNode) -> tuple[Peer, ...]:
         raise UnavailableError(
             "the peers are unknown, because the store does not answer", hint="try again later"
         )
-    return peers
+    return _copied(peers)
 
 
 async def watch_peers(
@@ -44,7 +46,7 @@ async def watch_peers(
             if peers is None:
                 return
             if peers != before:
-                yield peer_update(before or (), peers)
+                yield peer_update(_copied(before or ()), _copied(peers))
             before = peers
     except asyncio.CancelledError:
         task = asyncio.current_task()
@@ -71,6 +73,11 @@ async def _first_read(connected: ConnectedNode) -> None:
     if connected.core.peer_list is None:
         connected.driver.feed(WatchPeers())
     await connected.waiters.until(lambda: _has_read(connected) or connected.driver.stopped.is_set())
+
+
+def _copied(peers: tuple[Peer, ...]) -> tuple[Peer, ...]:
+    """Return peers whose labels a caller may change without changing the node's own list."""
+    return tuple([replace(peer, labels={**peer.labels}) for peer in peers])
 
 
 def _has_read(connected: ConnectedNode) -> bool:
