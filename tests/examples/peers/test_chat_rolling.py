@@ -1,6 +1,7 @@
 """The test in the guide's page on peers passes, and finds a forgotten gate."""
 
 import sys
+from contextlib import nullcontext
 from types import ModuleType
 
 import pytest
@@ -56,3 +57,13 @@ def test_the_chat_passes(run, monkeypatch, tmp_path):
 def test_a_forgotten_gate_is_found(monkeypatch, tmp_path):
     with pytest.raises(AssertionError, match=r"1\. (n\d) gets the new release\n2\. an oper"):
         in_one_process(programs()["chat"].replace(GATE, "True"), monkeypatch, tmp_path)
+
+
+@pytest.mark.parametrize("gate", [GATE, "True"], ids=["gate", "forgotten gate"])
+def test_the_asgi_form_passes_only_with_its_gate(gate, monkeypatch):
+    for name in ("chat", "chat_asgi", "test_chat_asgi"):
+        monkeypatch.setitem(sys.modules, name, module := ModuleType(name))
+        exec(programs()[name].replace(GATE, gate), vars(module))
+    failure = pytest.raises(AssertionError, match="gets the new release")
+    with nullcontext() if gate == GATE else failure:
+        module.test_each_message_arrives_once()
