@@ -77,7 +77,7 @@ async def _first_read(connected: ConnectedNode) -> None:
 
 def _copied(peers: tuple[Peer, ...]) -> tuple[Peer, ...]:
     """Return peers whose labels a caller may change without changing the node's own list."""
-    return tuple([replace(peer, labels={**peer.labels}) for peer in peers])
+    return tuple(replace(peer, labels=dict(peer.labels)) for peer in peers)
 
 
 def _has_read(connected: ConnectedNode) -> bool:
