@@ -172,12 +172,12 @@ def test_wrong_labels_change_nothing(labels):
 )
 def test_a_label_that_is_not_text_is_named(name, value):
     node = Node(Settings(name="a", installed="1.0", labels={"long": "x" * 128}))
-    with pytest.raises(ConfigError, match="names and values must be text") as running:
+    with pytest.raises(ConfigError, match="must be text") as running:
         node.update_labels({name: value})
     with pytest.raises(ConfigError) as at_first:
         Settings(name="a", installed="1.0", labels={name: value})
-    assert f"{name!r}: {value!r}" in running.value.message
-    assert at_first.value.message == running.value.message
+    assert f"{name!r}: {value!r}" in running.value.hint
+    assert at_first.value.hint == running.value.hint
 
 
 async def test_a_label_may_be_of_a_subclass_of_text(cluster):

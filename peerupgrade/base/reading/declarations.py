@@ -215,10 +215,8 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
         for name, item in value.items():
             if not (isinstance(name, str) and isinstance(item, str)):
                 entry = masked(f"{name!r}: {item!r}")[:100]
-                raise ConfigError(
-                    f"{what} has {entry}, but its names and values must be text",
-                    hint='give them in quotes, such as "8000" instead of 8000',
-                )
+                wanted = f"a table of texts: both sides of {entry} must be text, in quotes"
+                break
     if wanted.startswith("text") and not isinstance(value, str | None):
         wanted += ', in quotes, such as "1.10"'
     raise ConfigError(f"{what} is {given}", hint=f"give {wanted}")
