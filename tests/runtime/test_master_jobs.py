@@ -227,6 +227,15 @@ async def test_an_operator_sees_that_the_only_node_with_a_job_is_missing(cluster
     assert f'{WORKS}{{name="x"}} 0.0' in metrics_text(master.operations)
 
 
+async def test_a_job_that_does_not_end_hides_no_other_that_has(cluster):
+    node = await cluster.start("a", "1.0", Sweeper(ending_s=9), **USUAL)
+    with_jobs(set(), "x")(node)
+    await cluster.advance(seconds=1)
+    await node.operations.resign()
+    await cluster.advance(seconds=5)
+    assert (await operators_view(node))[0][-1] == ("x", "waiting", "")
+
+
 @pytest.mark.parametrize("how", ["stop", "away"])
 async def test_a_job_has_the_whole_stop_timeout_for_its_end(cluster, how):
     sweeper = Sweeper(ending_s=35)

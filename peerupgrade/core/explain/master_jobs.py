@@ -106,8 +106,9 @@ def _absence(
             " if a release has removed the job, finish the upgrade"
         )
         return Absence.STOPPED, note, remedy
-    note = "it waits for an election, for a hook of the upgrade, or for a store that has restarted"
-    return Absence.WAITING, note, "wait a few seconds; if it lasts, run: peerupgrade doctor"
+    note = "it waits for an election, a cancelled job, a hook, or a store that has restarted"
+    remedy = "wait a few seconds; if it lasts, read the master's log, and run: peerupgrade doctor"
+    return Absence.WAITING, note, remedy
 
 
 def _run_on(member: Member, name: str) -> JobRun | None:

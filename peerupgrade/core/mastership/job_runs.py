@@ -75,7 +75,7 @@ class JobRuns:
                 self._note(name, JobState.RUNNING, row.again_s)
 
     def ended(self, now: float) -> None:
-        """Note that this node has stopped running its jobs."""
+        """Note that this node has cancelled its jobs, or that they have ended since."""
         failing = (run for run in self.runs.values() if run.state is JobState.FAILING)
         self.runs = {run.name: replace(run, until_ms=self._ms(now)) for run in failing}
         self._failures = {}
