@@ -74,11 +74,15 @@ class JobRuns:
                 self._forget_failures(name)
                 self._note(name, JobState.RUNNING, row.again_s)
 
-    def ended(self, now: float) -> None:
-        """Note that this node has cancelled its jobs, or that they have ended since."""
-        failing = (run for run in self.runs.values() if run.state is JobState.FAILING)
-        self.runs = {run.name: replace(run, until_ms=self._ms(now)) for run in failing}
+    def cancelled(self) -> None:
+        """Keep only the failing jobs, so that one which refuses to end does not hide the others."""
+        self.runs = {name: run for name, run in self.runs.items() if run.state is JobState.FAILING}
         self._failures = {}
+
+    def ended(self, now: float) -> None:
+        """Note that this node has stopped running its jobs."""
+        self.cancelled()
+        self.runs = {name: replace(run, until_ms=self._ms(now)) for name, run in self.runs.items()}
 
     def _forget_failures(self, name: str) -> _Failures | None:
         self._failures = dict(self._failures)  # a copy of the node shares the old mapping

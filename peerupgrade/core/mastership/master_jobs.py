@@ -70,7 +70,7 @@ class MasterJobs:
         until_s = _must_end_at_s(membership, mastership)
         if master is None or self._postponed or now >= until_s or not _gets_work(membership):
             self._hesitates_until_s = inf
-            return self._cancel(now)
+            return self._cancel()
         if now >= begins_s and self.running is None and _is_leaving(now, master, mastership):
             # The wait is short, because the master may be kept from handing over.
             self._hesitates_until_s = min(self._hesitates_until_s, now + mastership.ttl_s / 3)
@@ -81,7 +81,7 @@ class MasterJobs:
             self._wakes_s = wakes_s
             effects.append(membership.timers.set(Timer.MASTER_JOBS, wakes_s))
         if now < begins_s:
-            return effects + self._cancel(now)
+            return effects + self._cancel()
         wanted = RunMasterJobs(mastership.epoch, membership.process.jobs)
         if wanted != self.running and not self._is_cancelled:
             self.running = wanted
@@ -101,11 +101,11 @@ class MasterJobs:
         membership.registration.renew = True  # mutant: R78 unverified
         return Follower(membership).request_next(now)
 
-    def _cancel(self, now: float) -> list[Effect]:
+    def _cancel(self) -> list[Effect]:
         if self.running is None or self._is_cancelled:
             return []
         self._is_cancelled = True
-        self.account.ended(now)  # one job that refuses to end must not hide that the others have
+        self.account.cancelled()
         return [StopMasterJobs()]
 
     def timer_fired(self) -> None:
