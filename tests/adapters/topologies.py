@@ -47,7 +47,7 @@ def port_of(server):
 
 
 @contextlib.asynccontextmanager
-async def sentinel(directory, binary, primary_port, password=""):
+async def sentinel(directory, binary, primary_port, password="", epoch=0):
     """Start a Sentinel that starts no failover before `kill_primary`; `password`: its own."""
     directory.mkdir()
     port = free_port()
@@ -59,6 +59,7 @@ async def sentinel(directory, binary, primary_port, password=""):
         f"sentinel auth-pass main {PASSWORD}",
         "sentinel down-after-milliseconds main 600000",
         "sentinel failover-timeout main 2000",
+        f"sentinel config-epoch main {epoch}",
         *([f"requirepass {password}"] if password else []),
     ]
     config = directory / "sentinel.conf"

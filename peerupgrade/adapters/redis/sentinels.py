@@ -1,22 +1,30 @@
 """Finds the primary of a store through its Sentinels, and follows their failovers.
 
-Theory of operation: a failover first selects a replica, then promotes it, and demotes the old
-primary seconds later. What is written there after the promotion is lost. So connections to a
-primary are closed as soon as a Sentinel has selected another, and it gets no new ones.
+Theory of operation: a planned failover first selects a replica, then promotes it, and demotes the
+old primary seconds later. What is written there after the promotion is lost. So a write counts only
+if every Sentinel says afterwards that it is not replacing that primary. The answer is about a
+moment after the write, however late a busy event loop reads it.
 
-A Sentinel announces the selection to its subscribers. One that refuses the subscription is asked
-after every write instead, and the write counts only if no replica had been selected by then. It is
-also asked once a second, for the connections that only read.
+Only the Sentinel that leads a failover knows of it in time. So all of them are asked, also those
+that the URL does not list, as when they stand behind one address. One that does not answer delays
+the writes once, and is left out until it answers again.
+
+The command WAIT would not do. One replica that confirms may not be the one that was promoted, and
+waiting for all of them would stop the writes whenever one is dead.
+
+No write relies on the announcements of the Sentinels. They only move the connections that read.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import replace
-from typing import NamedTuple
+from math import inf
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from peerupgrade.adapters.redis.connection import Receive, StoreConnection
@@ -32,7 +40,8 @@ _NEWS = ("+selected-slave", "+promoted-slave", "+switch-master")
 _LEAVING = ("send_slaveof_noone", "wait_promotion")  # a replica was selected, and is promoted next
 _LATE_S = 0.2  # after a majority has answered, which may not know of a failover yet
 _RETRY_S = 2.0
-_POLL_S = 1.0
+_POLL_S = 1.0  # for a user that may not subscribe
+_REFRESH_S = 5.0  # Sentinels come and go
 _UNKNOWN_SERVICE = "No such master"
 _NAME_HINT = "use the name from their 'sentinel monitor SERVICE ...'"
 _WRONG_PASSWORD = ("NOAUTH", "WRONGPASS")
@@ -44,26 +53,72 @@ class _Primary(NamedTuple):
     Attributes:
         epoch: Sentinel's configuration epoch, which grows with each failover.
         is_leaving: Whether another server is about to take its place.
+        is_down: Whether it has not answered this Sentinel for `down_after_s`.
+        sentinels: The number of Sentinels that watch it, including dead ones.
     """
 
     epoch: int
     address: Address
-    is_leaving: bool = False
+    is_leaving: bool
+    is_down: bool
+    down_after_s: float
+    sentinels: int
+
+    def ends(self, known: _Primary) -> bool:
+        """Return True if this answer shows that the server of `known` must get no more writes."""
+        if self.address == known.address:
+            return self.is_leaving
+        # During a promotion, the address may already be the new one.
+        is_newer = self.epoch >= known.epoch if self.is_leaving else self.epoch > known.epoch
+        return is_newer and not self.is_down  # mutant: stale Sentinel
+
+
+def _primary_of(state: dict[str, str], named: list[str]) -> _Primary:
+    """Read the replies to the questions of `Sentinels._begin`."""
+    address, flags = (named[0], int(named[1])), state.get("flags", "").split(",")
+    is_switched = [state.get("ip"), state.get("port")] != named  # the flags are of the old one
+    # Stopping at the operator's command gives the replicas more time to receive the last write.
+    is_ordered = "force_failover" in flags and not is_switched
+    return _Primary(
+        int(state["config-epoch"]),
+        address,
+        is_leaving=is_ordered or state.get("failover-state") in _LEAVING,
+        is_down="s_down" in flags and not is_switched,
+        down_after_s=float(state.get("down-after-milliseconds", inf)) / 1000,
+        sentinels=int(state.get("num-other-sentinels", 0)) + 1,
+    )
+
+
+def _newest(answers: Sequence[_Primary]) -> _Primary:
+    """Choose the primary from the answers of several Sentinels.
+
+    The leader of a failover is the first to know the new epoch, so a minority can be right. But it
+    is stale if its server is down, or if its epoch is no higher than that of the others.
+    """
+    votes = Counter(answer.address for answer in answers)
+    credible = [a for a in answers if not a.is_down or votes[a.address] == max(votes.values())]
+    best = max(credible, key=lambda a: (a.epoch, votes[a.address], not a.is_down, a.address))
+    return best._replace(is_leaving=any(answer.ends(best) for answer in answers))
 
 
 class Sentinels:
     """Finds a store's primary server through Redis Sentinel, and follows its failovers.
 
     `url_of` returns the current URL of the store.
+
+    Attributes:
+        down_after_s: The silence of the primary after which the Sentinels replace it, if known.
     """
 
     def __init__(self, url_of: Callable[[], StoreUrl], names: HostNames) -> None:
         self._url_of, self._names = url_of, names
         self._connections = WeakKeyDictionary[StoreConnection, _Primary]()
-        self._unsubscribed = set[StoreConnection]()  # to the Sentinels that must be asked
-        self._asking = asyncio.Lock()
-        self._asked = self._answered = 0  # the numbers of the last rounds of such questions
-        self._has_named_permission = False
+        self._followers: dict[Address, asyncio.Task[None]] = {}
+        self._unlisted: dict[Address, list[Address]] = {}  # by the listed Sentinel that names them
+        self._answering = set[StoreConnection]()
+        self._questions: list[asyncio.Future[Any]] = []  # of this turn of the event loop
+        self._named_permissions = set[str]()
+        self.down_after_s = inf
 
     async def connect(self, timeout_s: float) -> StoreConnection:
         """Open a connection to the primary that the Sentinels name.
@@ -112,49 +167,82 @@ class Sentinels:
 
         When they replace the primary server, the connections to the old primary are closed.
         """
-        tasks = [
-            asyncio.create_task(self._follow(host, timeout_s)) for host in self._url_of().hosts
-        ]
         try:
+            self._follow_all(self._url_of().hosts, timeout_s)
             yield
         finally:
+            tasks = tuple(self._followers.values())
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
+    def _follow_all(self, addresses: Sequence[Address], timeout_s: float) -> None:
+        for address in set(addresses) - self._followers.keys():
+            self._followers[address] = asyncio.create_task(self._follow(address, timeout_s))
+
     async def _follow(self, address: Address, timeout_s: float) -> None:
         loop, has_warned = asyncio.get_running_loop(), False
-        while True:
-            began_s = loop.time()
-            try:
-                async with aclosing(await self._open(address, timeout_s)) as connection:
-                    await self._ask(connection)  # it may not know the service
-                    has_warned = False
-                    with suppress(OSError):  # the next attempt shows whether it is down
-                        await self._watch(connection)
-            except CONNECTION_ERRORS as error:
-                if not has_warned:
-                    _log.warning("%s", self._unusable(address, error))
-                has_warned = True
-            await asyncio.sleep(began_s + _RETRY_S - loop.time())
+        try:
+            while any(address in some for some in (self._url_of().hosts, *self._unlisted.values())):
+                began_s = loop.time()
+                try:
+                    async with aclosing(await self._open(address, timeout_s)) as connection:
+                        await self._ask(connection)  # it may not know the service
+                        has_warned = False
+                        with suppress(OSError):  # the next attempt shows whether it is down
+                            await self._watch(address, connection)
+                except CONNECTION_ERRORS as error:
+                    if not has_warned:
+                        _log.warning("%s", self._unusable(address, error))
+                    has_warned = True
+                await asyncio.sleep(began_s + _RETRY_S - loop.time())
+        finally:
+            del self._followers[address]
 
-    async def _watch(self, connection: StoreConnection) -> None:
-        """Learn of each failover that one Sentinel knows, until the connection to it is lost."""
+    async def _watch(self, address: Address, connection: StoreConnection) -> None:
+        """Learn of the failovers and the peers of one Sentinel, until the connection is lost."""
         changed = asyncio.Event()
         connection.lost.add_done_callback(lambda _: changed.set())
-        lack = await self._subscribe(connection, lambda _: changed.set())
-        if lack is not None:
-            self._unsubscribed.add(connection)
-            if not self._has_named_permission:
-                _log.warning("%s", lack)
-            self._has_named_permission = True
+        self._answering.add(connection)
         try:
+            lack = await self._subscribe(connection, lambda _: changed.set())
+            self._name_permission(lack)
             while not connection.lost.done():
                 changed.clear()
-                self._learn(await self._ask(connection))
-                await (asyncio.wait([connection.lost], timeout=_POLL_S) if lack else changed.wait())
+                self._learn(primary := await self._ask(connection))
+                others, refusal = await self._others(connection, primary)
+                self._name_permission(refusal)
+                self._unlisted[address] = others
+                self._follow_all(others, connection.timeout_s)  # mutant: unlisted Sentinel
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_POLL_S if lack else _REFRESH_S):
+                        await changed.wait()
         finally:
-            self._unsubscribed.discard(connection)
+            self._answering.discard(connection)
+
+    def _name_permission(self, lack: ConfigError | None) -> None:
+        if lack is not None and lack.hint not in self._named_permissions:
+            self._named_permissions.add(lack.hint)
+            _log.warning("%s", lack)
+
+    async def _others(
+        self, connection: StoreConnection, primary: _Primary
+    ) -> tuple[list[Address], ConfigError | None]:
+        """Ask a listed Sentinel for living ones that the URL lacks; also return what it refuses."""
+        url = self._url_of()
+        if connection.address not in url.hosts or primary.sentinels <= len(url.hosts):
+            return [], None
+        try:
+            others = await connection.ask("SENTINEL", "SENTINELS", url.service)
+        except ReplyError:
+            return [], ConfigError(
+                f"{url} lists {len(url.hosts)} of {primary.sentinels} Sentinels, and this user has"
+                " no permission to ask for the others, so a planned failover can lose writes",
+                hint="list them all, or allow it on each Sentinel: ACL SETUSER NAME"
+                " '+sentinel|sentinels'",
+            )
+        living = [(one["ip"], int(one["port"])) for one in others if "s_down" not in one["flags"]]
+        return [address for address in living if address not in url.hosts], None
 
     async def _subscribe(self, connection: StoreConnection, receive: Receive) -> ConfigError | None:
         """Subscribe to the failovers of a Sentinel; if it refuses, return what the user lacks."""
@@ -165,43 +253,58 @@ class Sentinels:
             channels = " ".join(f"'&{channel}'" for channel in _NEWS)
             return ConfigError(
                 f"the Sentinel at {host_port(connection.address)} gives this user no permission to"
-                " subscribe, so it is asked after every write, which makes writes slower",
+                " subscribe, so reads can be outdated for a second after a failover",
                 hint=f"allow it on each Sentinel: ACL SETUSER NAME +subscribe {channels}",
             )
         return None
 
     async def confirm(self, connection: StoreConnection) -> None:
-        """Ask the Sentinels that announce nothing whether a write on `connection` will last.
+        """Ask the Sentinels whether the write that `connection` has just answered will last.
 
         Raises:
             OSError: Its server is being replaced, or the connection is lost for another reason.
         """
-        if not self._unsubscribed:
-            return
-        before = self._asked
-        async with self._asking:
-            if self._answered <= before:  # otherwise a question that began after the write will do
-                self._asked += 1
-                questions = map(self._ask, tuple(self._unsubscribed))
-                for answer in await asyncio.gather(*questions, return_exceptions=True):
-                    if isinstance(answer, _Primary):  # `_follow` reports a Sentinel that fails
-                        self._learn(answer)
-                self._answered = self._asked
+        if not self._questions:
+            # The writes that share these questions run before `clear`. Callbacks run in order, so
+            # those writes have already been answered.
+            self._questions += [self._ask_soon(c) for c in self._answering if not c.lost.done()]
+            if not self._questions:
+                return
+            asyncio.get_running_loop().call_soon(self._questions.clear)
+        await asyncio.wait(self._questions)  # mutant: ask Sentinels
         if connection.lost.done():
             raise connection.lost.result()
 
-    async def flaws(self, timeout_s: float) -> list[PeerUpgradeError]:
-        """Return what keeps a node from hearing of the failovers of each Sentinel."""
+    def _ask_soon(self, connection: StoreConnection) -> asyncio.Future[Any]:
+        """Learn from one Sentinel without a task, which would cost turns of the event loop."""
+        state, named = self._begin(connection)
 
-        async def flaw_of(address: Address) -> PeerUpgradeError | None:
+        def learn(_: object) -> None:
+            if error := state.exception() or named.exception():
+                connection.lose(ConnectionResetError(error))  # `_follow` reports the reason
+            else:
+                self._learn(_primary_of(state.result(), named.result()))
+
+        named.add_done_callback(learn)
+        return named
+
+    async def flaws(self, timeout_s: float) -> list[PeerUpgradeError]:
+        """Return what keeps a node from learning of the failovers of each Sentinel."""
+        flaws: list[PeerUpgradeError | None] = []
+        unlisted = set[Address]()
+
+        async def examine(address: Address) -> None:
             try:
                 async with aclosing(await self._open(address, timeout_s)) as connection:
-                    await self._ask(connection)
-                    return await self._subscribe(connection, lambda _: None)
+                    others, refusal = await self._others(connection, await self._ask(connection))
+                    unlisted.update(others)
+                    flaws.extend((refusal, await self._subscribe(connection, lambda _: None)))
             except CONNECTION_ERRORS as error:
-                return self._unusable(address, error)
+                flaws.append(self._unusable(address, error))
 
-        return list(filter(None, await asyncio.gather(*map(flaw_of, self._url_of().hosts))))
+        await asyncio.gather(*map(examine, self._url_of().hosts))
+        await asyncio.gather(*map(examine, unlisted))
+        return sorted({str(flaw): flaw for flaw in flaws if flaw}.values(), key=str)
 
     def _unusable(self, address: Address, error: Exception) -> PeerUpgradeError:
         url = self._url_of()
@@ -210,88 +313,95 @@ class Sentinels:
                 f"the Sentinel at {host_port(address)} does not watch a service {url.service!r}",
                 hint=_NAME_HINT,
             )
-        return explained(error, replace(url, hosts=(address,)), "follow a Sentinel's failovers")
+        cause = explained(error, replace(url, hosts=(address,)), "follow a Sentinel's failovers")
+        if address in url.hosts:
+            return cause
+        return UnavailableError(
+            f"{cause.message}, so a planned failover by that Sentinel can lose writes",
+            hint="if it runs, list each Sentinel in the URL, by an address that works from here",
+        )
 
     def _learn(self, primary: _Primary) -> None:
         for connection, known in tuple(self._connections.items()):
-            # During a promotion, the address may already be the new one.
-            if primary.is_leaving and (
-                primary.address == known.address or primary.epoch >= known.epoch
-            ):
+            if primary.ends(known):
                 text = f"the Sentinels are replacing {host_port(known.address)}"
-                connection.lose(ConnectionResetError(text))
-            elif primary.address != known.address and primary.epoch > known.epoch:
-                text = f"the Sentinels have promoted {host_port(primary.address)}"
                 connection.lose(ConnectionResetError(text))
 
     async def _find(self, timeout_s: float) -> _Primary:
         """Ask all Redis Sentinels for the primary server, and return the newest one that they name.
 
-        A single Sentinel may have been cut off, and still name the old primary. So this waits for
-        the answers of a majority, if that many can be reached.
+        A single Sentinel may have been cut off, and still name the old primary. So this waits until
+        a majority of the listed ones agree, if that many can be reached.
         """
         url = self._url_of()
-        asking = {asyncio.create_task(self._ask_at(host, timeout_s)) for host in url.hosts}
+        asked = set(url.hosts)
         answers: list[_Primary] = []
         errors: list[BaseException] = []
-        waiting, limit_s = asking, None
+        waiting = {asyncio.create_task(self._ask_at(host, timeout_s)) for host in asked}
+        limit_s = None
         try:
             while waiting:
                 done, waiting = await asyncio.wait(
                     waiting, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED
                 )
                 for task in done:
-                    error = task.exception()
-                    if error is None:
-                        answers.append(task.result())
-                    else:
+                    if (error := task.exception()) is not None:
                         errors.append(error)
+                        continue
+                    answer, others = task.result()
+                    answers.append(answer)
+                    new = set(others) - asked
+                    waiting |= {asyncio.create_task(self._ask_at(one, timeout_s)) for one in new}
+                    asked |= new
+                    if sum(a.address == answer.address for a in answers) > len(url.hosts) // 2:
+                        limit_s = _LATE_S
                 if not done:
                     break
-                if len(answers) > len(asking) // 2:
-                    limit_s = _LATE_S
         finally:
             for task in waiting:
                 task.cancel()
             await asyncio.gather(*waiting, return_exceptions=True)  # closes their connections
         if answers:
-            return max(answers)
-        for error in errors:
-            if _UNKNOWN_SERVICE in str(error):
-                raise ConfigError(
-                    f"cannot connect: the Sentinels of {url} do not watch a service "
-                    f"{url.service!r}",
-                    hint=_NAME_HINT,
-                ) from error
+            self.down_after_s = min(answer.down_after_s for answer in answers)
+            return _newest(answers)
+        raise self._refusal(errors)
+
+    def _refusal(self, errors: Sequence[BaseException]) -> BaseException:
+        """Return the most useful explanation of why no Sentinel has named a primary."""
+        url = self._url_of()
+        if any(_UNKNOWN_SERVICE in str(error) for error in errors):
+            return ConfigError(
+                f"cannot connect: the Sentinels of {url} do not watch a service {url.service!r}",
+                hint=_NAME_HINT,
+            )
         if isinstance(errors[0], ReplyError) and errors[0].code == "NOPERM":
-            raise ConfigError(
+            return ConfigError(
                 f"cannot connect: the Sentinels of {url} give this user no permission to ask for"
                 " the primary",
                 hint="allow it on each Sentinel: ACL SETUSER NAME '+sentinel|master'"
                 " '+sentinel|get-master-addr-by-name'",
-            ) from errors[0]
-        raise errors[0]
+            )
+        return errors[0]
 
-    async def _ask_at(self, address: Address, timeout_s: float) -> _Primary:
+    async def _ask_at(self, address: Address, timeout_s: float) -> tuple[_Primary, list[Address]]:
         async with aclosing(await self._open(address, timeout_s)) as connection:
-            return await self._ask(connection)
+            primary = await self._ask(connection)
+            return primary, (await self._others(connection, primary))[0]
 
     async def _ask(self, connection: StoreConnection) -> _Primary:
+        state, named = self._begin(connection)
+        return _primary_of(await state, await named)
+
+    def _begin(self, sentinel: StoreConnection) -> tuple[asyncio.Future[Any], asyncio.Future[Any]]:
         """Ask one Redis Sentinel which server is the primary, and whether it is being replaced.
 
-        The result includes Sentinel's epoch, a number that grows with each failover. The command
-        `SENTINEL MASTER` reports the epoch, but its address is outdated during a failover, so a
-        second command reads the address.
-
-        Because the epoch is read first, it may be older than the address, but never newer.
+        The command `SENTINEL MASTER` reports the epoch, but its address is outdated during a
+        failover, so a second command reads the address. Because the epoch is read first, it may be
+        older than the address, but never newer.
         """
         service = self._url_of().service
-        state = connection.begin("SENTINEL", "MASTER", service)
-        address = connection.begin("SENTINEL", "GET-MASTER-ADDR-BY-NAME", service)
-        known = await state
-        host, port = await address
-        is_leaving = known.get("failover-state") in _LEAVING
-        return _Primary(int(known["config-epoch"]), (host, int(port)), is_leaving)
+        state = sentinel.begin("SENTINEL", "MASTER", service)
+        return state, sentinel.begin("SENTINEL", "GET-MASTER-ADDR-BY-NAME", service)
 
     async def _open(self, address: Address, timeout_s: float) -> StoreConnection:
         """Connect to a Sentinel, which may have a password of its own, that of the store, or none.

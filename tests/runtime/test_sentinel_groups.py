@@ -1,0 +1,206 @@
+"""A store with several Sentinels, of which some are unlisted, dead or stale."""
+
+import asyncio
+import contextlib
+import signal
+import time
+
+import psutil
+import pytest
+import pytest_asyncio
+
+from peerupgrade import PeerUpgradeError
+from peerupgrade.adapters.embedded.address import free_port
+from peerupgrade.adapters.embedded.binary import find_server
+from tests.adapters import topologies
+from tests.adapters.topologies import PASSWORD, connected, link_to, port_of
+from tests.runtime.test_failovers import ASKS, made, run, warnings
+from tests.support.operator_client import operator_client
+from tests.support.proxy import Proxy
+from tests.support.servers import on_every_server
+from tests.support.waiting import eventually, until
+
+pytestmark = pytest.mark.asyncio
+
+
+@pytest_asyncio.fixture
+async def stack():
+    async with contextlib.AsyncExitStack() as stack:
+        yield stack
+
+
+def at(port):
+    return f"redis://127.0.0.1:{port}"
+
+
+def url_of(*ports):
+    return f"redis+sentinel://:{PASSWORD}@{','.join(f'127.0.0.1:{port}' for port in ports)}/main"
+
+
+async def state_of(port):
+    async with operator_client(at(port)) as client:
+        return await client.sentinel_master("main")
+
+
+async def group(stack, directory, binary):
+    """Return a primary with two replicas, and the ports of three Sentinels that know each other."""
+    servers = [*await topologies.pair(stack, directory, binary)]
+    servers.append(await topologies.replica(stack, directory / "3", binary, servers[0]))
+
+    async def is_replicated():
+        return await run(servers[0].url, "WAIT", 2, 100) == 2
+
+    await eventually(is_replicated)
+    ports = [
+        await stack.enter_async_context(
+            topologies.sentinel(directory / f"s{number}", binary, port_of(servers[0]))
+        )
+        for number in range(3)
+    ]
+
+    async def have_met():
+        return all([(await state_of(port))["num-other-sentinels"] == 2 for port in ports])
+
+    await eventually(have_met)
+    for port in ports:
+        await topologies.watched_with_a_replica(port, "", replicas=2)
+        await run(at(port), "SENTINEL", "SET", "main", "failover-timeout", 600_000)
+    return servers, ports
+
+
+async def about_sentinels(node):
+    return [one for one in await node.operations.doctor() if one.subject == "Sentinel"]
+
+
+@contextlib.asynccontextmanager
+async def writing(node, turn_s=0.0):
+    """Yield the growing list of acknowledged keys. Each turn of the event loop takes `turn_s`."""
+    notes, acknowledged = node.collection("notes"), []
+
+    async def write(prefix):
+        for number in range(10**6):
+            with contextlib.suppress(PeerUpgradeError):
+                await notes.put(key := f"{prefix}-{number}", number)
+                acknowledged.append(key)
+            for _ in range(prefix % 3):  # so that a write is sent in every turn
+                await asyncio.sleep(0 if turn_s else 0.005)
+
+    async def compute():
+        while turn_s:
+            time.sleep(turn_s)
+            await asyncio.sleep(0)
+
+    tasks = [asyncio.create_task(work) for work in (compute(), *map(write, range(1, 13)))]
+    try:
+        yield acknowledged
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+async def goes_on(acknowledged):
+    before = len(acknowledged)
+    await until(lambda: len(acknowledged) > before + 40)
+
+
+@on_every_server
+@pytest.mark.parametrize(
+    ("listed", "turn_s"),
+    [(1, 0.0), pytest.param(3, 0.1, marks=pytest.mark.trial)],
+    ids=["one address", "busy event loop"],
+)
+async def test_a_planned_failover_loses_no_write(stack, tmp_path, binary, listed, turn_s):
+    _, ports = await group(stack, tmp_path, binary)
+    node = await stack.enter_async_context(made(url_of(*ports[:listed]), lease_s=60))
+    assert await about_sentinels(node) == []
+    leader = await stack.enter_async_context(connected(link_to(at(ports[1]))))
+
+    async def is_promoted():
+        return (await leader.ask("SENTINEL", "MASTER", "main"))["config-epoch"] != "0"
+
+    async with writing(node, turn_s) as acknowledged:
+        await goes_on(acknowledged)
+        await leader.ask("SENTINEL", "FAILOVER", "main")
+        await eventually(is_promoted)
+        await goes_on(acknowledged)
+    async with made(url_of(ports[1])) as reader:
+        assert len(await reader.collection("notes").get_many(acknowledged)) == len(acknowledged)
+
+
+async def test_unlisted_sentinels_that_cannot_be_asked_are_named_and_stop_no_write(
+    stack, tmp_path, caplog
+):
+    (_, replica, _), ports = await group(stack, tmp_path, find_server())
+    await run(at(ports[0]), "ACL", "SETUSER", "shop", "on", ">own", "allchannels", *ASKS)
+    await run(at(ports[0]), "ACL", "SETUSER", "shop", "+subscribe")
+    login = "?sentinel_username=shop&sentinel_password=own"
+    async with made(url_of(ports[0]) + login) as node:
+        (finding,) = await about_sentinels(node)
+        assert "lists 1 of 3 Sentinels" in finding.text
+        assert f"{finding.text}; {finding.hint}" in warnings(caplog)
+        remedy = finding.hint.partition(": ")[2].replace("'", "").replace("NAME", "shop")
+        await run(at(ports[0]), *remedy.split())
+        for port in ports[1:]:
+            await run(at(port), "ACL", "SETUSER", "shop", "on", ">own", "allchannels", "+@all")
+        assert await about_sentinels(node) == []
+
+    node = await stack.enter_async_context(made(url_of(ports[0])))
+    frozen, dead = [
+        psutil.Process((await run(at(port), "INFO", "server"))["process_id"]) for port in ports[1:]
+    ]
+    async with writing(node) as acknowledged:
+        await goes_on(acknowledged)
+        dead.kill()
+        for process in (frozen, psutil.Process(replica.pid)):
+            process.send_signal(signal.SIGSTOP)
+            stack.callback(process.send_signal, signal.SIGCONT)
+        await goes_on(acknowledged)
+    texts = [one.text for one in await node.operations.doctor() if "can lose writes" in one.text]
+    assert sum("by that Sentinel" in text for text in texts) == 2
+    assert sum("of 2 replicas confirm a write" in text for text in texts) == 1
+    await until(lambda: sum("by that Sentinel can lose" in text for text in warnings(caplog)) == 2)
+
+
+@pytest.mark.parametrize("stale_epoch", [0, 7], ids=["same epoch, alive", "higher epoch, down"])
+async def test_a_stale_sentinel_does_not_outvote_two_that_agree(stack, tmp_path, stale_epoch):
+    binary = find_server()
+    servers = [
+        await stack.enter_async_context(topologies.started(tmp_path / name, binary))
+        for name in "ab"
+    ]
+    right, wrong = sorted(servers, key=port_of)  # the order of addresses must not decide
+    watched = [port_of(right), port_of(right), free_port() if stale_epoch else port_of(wrong)]
+    ports = [
+        await stack.enter_async_context(
+            topologies.sentinel(tmp_path / f"s{n}", binary, port, epoch=stale_epoch * (n == 2))
+        )
+        for n, port in enumerate(watched)
+    ]
+    if stale_epoch:
+        await run(at(ports[2]), "SENTINEL", "SET", "main", "down-after-milliseconds", 100)
+
+        async def is_down():
+            return (await state_of(ports[2]))["is_sdown"]
+
+        await eventually(is_down)
+    async with asyncio.timeout(30), made(url_of(*ports)) as node:
+        await node.collection("notes").put("k", 1)
+    assert await run(right.url, "KEYS", "*notes*")
+
+
+async def test_a_slow_sentinel_breaks_the_tie_between_two_others(stack, tmp_path):
+    binary = find_server()
+    servers = [
+        await stack.enter_async_context(topologies.started(tmp_path / name, binary))
+        for name in "ab"
+    ]
+    right, wrong = sorted(map(port_of, servers))
+    ports = [
+        await stack.enter_async_context(topologies.sentinel(tmp_path / f"s{n}", binary, port))
+        for n, port in enumerate((wrong, right, right))
+    ]
+    slow = await stack.enter_async_context(Proxy(("127.0.0.1", ports.pop())))
+    slow.hold()
+    asyncio.get_running_loop().call_later(0.5, slow.heal)
+    assert await link_to(url_of(*ports, slow.port), 30).find_primary() == ("127.0.0.1", right)
