@@ -28,7 +28,12 @@ from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.link import RedisLink
-from peerupgrade.adapters.redis.preflight import ServerFacts, preflight, silent_losses
+from peerupgrade.adapters.redis.preflight import (
+    ServerFacts,
+    ServerProblem,
+    preflight,
+    silent_losses,
+)
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.adapters.time_limits import listening_for
@@ -106,6 +111,7 @@ class RedisLockServer:
         self._closing: set[asyncio.Task[None]] = set()
         self.failure: Failed | None = None
         self._logged = set[str]()  # the kinds of failure since the last answer
+        self._named = set[ServerProblem]()
 
     async def call(self, request: LockRequest) -> LockReply:
         """Ask the server once to grant, extend or release the lock that makes a node the master.
@@ -152,8 +158,9 @@ class RedisLockServer:
                 self._voter = asyncio.create_task(self._connect())
                 self._voter.add_done_callback(self._forget_failed)
             connected = self._voter
-            # Shielded, so that connecting continues after this call has timed out.
-            voter = await asyncio.shield(connected)
+            if not connected.done():
+                await asyncio.wait([connected])  # connecting goes on if this call times out
+            voter = connected.result()
         try:
             return await self._ask(voter, request)
         except PeerUpgradeError as error:
@@ -190,8 +197,10 @@ class RedisLockServer:
         except BaseException:
             await connection.aclose()
             raise
-        for problem in silent_losses(facts):
-            _log.warning("%s: %s; %s", self._link.url, problem.text, problem.hint)
+        for problem in silent_losses(facts, self._link.access.sentinels.down_after_s):
+            if problem not in self._named:
+                self._named.add(problem)
+                _log.warning("%s: %s; %s", self._link.url, problem.text, problem.hint)
         wait_s = _wait_before_voting_s(facts, self._ttl_s)
         connection.timeout_s = self._timeout_s
         return _Voter(connection, self._now_s() + wait_s)

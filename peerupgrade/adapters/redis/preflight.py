@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable
 from dataclasses import dataclass
+from math import inf
 from typing import Literal
 
 from peerupgrade.adapters.redis.connection import StoreConnection
@@ -14,6 +15,9 @@ OLDEST_VERSION = (6, 2)
 # These have versions of their own, and their `redis_version` says little about what they offer.
 _OTHER_PRODUCTS = ("valkey", "kvrocks", "dragonfly", "upstash")
 _COUNTS_REPLICAS = (6, 2, 7)
+_LAG_S = 2  # replicas report once a second, so a lag of 1 can refuse writes although all is well
+_LAG_ERROR_S = 2  # the server counts the lag in whole seconds, and only once a second
+_LAG = "min-replicas-max-lag"
 
 
 @dataclass(frozen=True)
@@ -24,8 +28,10 @@ class ServerFacts:
 
     Attributes:
         appendfsync: The setting of that name; empty if the server does not allow CONFIG.
-        needs_replicas: Whether `min-replicas-to-write` is set.
+        needs_replicas: Whether `min-replicas-to-write` is in force; a lag of 0 turns it off.
         connections_max: The setting `maxclients`; 0 if the server does not report it.
+        lag_s: The setting `min-replicas-max-lag` if it is in force, and otherwise 0; None if the
+            server does not allow CONFIG.
     """
 
     product: str
@@ -40,6 +46,7 @@ class ServerFacts:
     uptime_s: int | None
     needs_replicas: bool = False
     connections_max: int = 0
+    lag_s: int | None = 0
 
 
 @dataclass(frozen=True)
@@ -57,7 +64,10 @@ async def preflight(connection: StoreConnection) -> ServerFacts:
     Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
     """
     about, config = connection.begin("INFO"), connection.begin("CONFIG", "GET", "appendfsync")
+    lag = connection.begin("CONFIG", "GET", _LAG)
     info = await read_info(about)
+    needs_replicas, lag_text = "min_slaves_good_slaves" in info, await _setting(lag, _LAG)
+    lag_s = int(lag_text) if lag_text.isdecimal() else None
     product = next((name for name in _OTHER_PRODUCTS if f"{name}_version" in info), "redis")
     version = info.get(f"{product}_version", "").removeprefix("df-")
     return ServerFacts(
@@ -69,10 +79,11 @@ async def preflight(connection: StoreConnection) -> ServerFacts:
         maxmemory_bytes=int(info.get("maxmemory", 0)),
         maxmemory_policy=info.get("maxmemory_policy", ""),
         appendonly=info["aof_enabled"] == "1" if "aof_enabled" in info else None,
-        appendfsync=await _appendfsync(config),
+        appendfsync=await _setting(config, "appendfsync"),
         uptime_s=int(info["uptime_in_seconds"]) if "uptime_in_seconds" in info else None,
-        needs_replicas="min_slaves_good_slaves" in info,
+        needs_replicas=needs_replicas,
         connections_max=int(info.get("maxclients", 0)),
+        lag_s=lag_s if needs_replicas else 0,
     )
 
 
@@ -88,20 +99,42 @@ async def read_info(reply: Awaitable[str | bytes]) -> dict[str, str]:
     return dict(entry.split(":", 1) for entry in text.splitlines() if ":" in entry)
 
 
-async def _appendfsync(reply: Awaitable[dict[str, str] | list[str]]) -> str:
+async def _setting(reply: Awaitable[dict[str, str] | list[str]], name: str) -> str:
     try:
         config = await reply
     except ReplyError:  # managed servers often forbid CONFIG
         return ""
-    return config.get("appendfsync", "") if isinstance(config, dict) else ""
+    return config.get(name, "") if isinstance(config, dict) else ""
 
 
-def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
+def _isolation(facts: ServerFacts, down_after_s: float) -> list[ServerProblem]:
+    """Warn if a primary that is cut off can go on beside its successor (R21)."""
+    hint = f"set min-replicas-to-write 1 and {_LAG} {_LAG_S} on the primary and its replicas"
+    text = "the server still accepts writes when it is cut off from its replicas"
+    if not facts.needs_replicas:
+        text += f" (min-replicas-to-write or {_LAG} is 0)"
+    elif facts.lag_s is None:
+        text += f", for as long as its {_LAG} allows, which it hides (by default 10 s)"
+        hint = f"allow this user CONFIG GET, or check by hand that {_LAG} is {_LAG_S}"
+    elif facts.lag_s > _LAG_S:
+        text += f", for up to {facts.lag_s + _LAG_ERROR_S} s ({_LAG} {facts.lag_s})"
+    elif (silent_s := facts.lag_s + _LAG_ERROR_S) > down_after_s:
+        text += f", for up to {silent_s} s ({_LAG} {facts.lag_s})"
+        text += f", but the Sentinels replace it after {down_after_s:g} s"
+        hint = f"run on each Sentinel: SENTINEL SET SERVICE down-after-milliseconds {silent_s}000"
+    else:
+        return []
+    text += ". A failover then loses those writes, and two masters can run the same job"
+    return [ServerProblem("warning", text, hint)]
+
+
+def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProblem]:
     """List the settings by which a server can lose shared data without reporting an error.
 
     A node logs them as it connects to each server that takes part in electing the master.
+    `down_after_s` is the silence after which Sentinels replace the server.
     """
-    losses: list[ServerProblem] = []
+    losses = _isolation(facts, down_after_s) if facts.connected_replicas else []
     if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:
         losses.append(
             ServerProblem(
@@ -124,7 +157,7 @@ def silent_losses(facts: ServerFacts) -> list[ServerProblem]:
     return losses
 
 
-def problems(facts: ServerFacts) -> list[ServerProblem]:
+def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProblem]:
     """List everything that makes a server unsuitable, or less safe, as a cluster's store."""
     flaws: list[ServerProblem] = []
     if facts.product == "redis" and facts.version and facts.version < OLDEST_VERSION:
@@ -140,7 +173,7 @@ def problems(facts: ServerFacts) -> list[ServerProblem]:
                 "give the URL of the primary, or of its Sentinels",
             )
         )
-    flaws += silent_losses(facts)
+    flaws += silent_losses(facts, down_after_s)
     if facts.appendonly is False:
         flaws.append(
             ServerProblem(
@@ -155,14 +188,6 @@ def problems(facts: ServerFacts) -> list[ServerProblem]:
                 "warning",
                 f"a machine crash loses the latest writes (appendfsync {facts.appendfsync})",
                 "set appendfsync always",
-            )
-        )
-    if facts.connected_replicas > 0 and not facts.needs_replicas:
-        flaws.append(
-            ServerProblem(
-                "warning",
-                "the server still accepts writes when it is cut off from its replicas",
-                "set min-replicas-to-write 1 and a small min-replicas-max-lag",
             )
         )
     return flaws

@@ -32,6 +32,7 @@ x-settings: &settings
 services:
   store:
     image: docker.io/valkey/valkey:8
+    # With replicas, it needs further settings: see `peerupgrade guide store`.
     command: [valkey-server, --appendonly, "yes", --appendfsync, always]
     restart: unless-stopped
     volumes: ["store:/data"]

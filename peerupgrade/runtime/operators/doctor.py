@@ -15,7 +15,8 @@ from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import redis_errors
 from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.adapters.redis.link import REPLY_MAX_S, RedisLink
-from peerupgrade.adapters.redis.preflight import preflight, problems
+from peerupgrade.adapters.redis.preflight import ServerFacts, preflight, problems
+from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.url import host_port
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.wording.sentences import counted
@@ -36,6 +37,7 @@ _SKEW_S_MAX = 5.0
 _SAMPLES = 3
 _TURNS = 3  # of the event loop for one command; in a busy program, they are no sign of distance
 _PARTITIONS_ASKED = 64  # an evenly spaced sample, so that it includes every primary
+_DELAY_MS = 100  # for both ways; a Sentinel promotes 50 ms or more after it has selected
 _PROBE_MS = 10_000  # the key expires even if this process dies
 
 
@@ -151,11 +153,14 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
                 server = f"{facts.product} {version}" if version else "a server"
                 text = f"{server} answers at {link.url.redacted}"
                 findings.append(Finding("ok", subject, text))
-                findings += [Finding(p.level, subject, p.text, p.hint) for p in problems(facts)]
+                flaws = problems(facts, link.access.sentinels.down_after_s)
+                findings += [Finding(p.level, subject, p.text, p.hint) for p in flaws]
                 findings += await _check_keys(subject, connection, keys)
                 if facts.role == "primary":
                     with redis_errors(link.url, "write a key"):
                         findings += await _check_write(subject, connection, keys)
+                        if link.url.kind == "sentinel":
+                            findings += await _check_delay(connection, keys, facts)
     except PeerUpgradeError as error:
         findings.append(Finding("error", subject, error.message, error.hint))
     return findings
@@ -191,6 +196,24 @@ async def _check_write(subject: str, connection: StoreConnection, keys: Keys) ->
         return []
     text = f"a key that was just written reads {read_back!r}"
     return [Finding("error", subject, text, "check whether a proxy answers or keys are evicted")]
+
+
+async def _check_delay(
+    connection: StoreConnection, keys: Keys, facts: ServerFacts
+) -> list[Finding]:
+    """Warn if a replica is so far behind that a Sentinel can promote it before a write arrives."""
+    replicas = Replicas(wait_ms=_DELAY_MS)
+    for _ in range(_SAMPLES):
+        await connection.ask("SET", f"{keys.probe}:delay", "", "PX", _DELAY_MS)
+        confirmed = await replicas.confirm(connection, facts.connected_replicas)
+        if confirmed >= facts.connected_replicas:
+            return []
+    text = (
+        f"only {confirmed} of {facts.connected_replicas} replicas confirm a write within"
+        f" {_DELAY_MS} ms, so a planned failover can lose writes"
+    )
+    hint = "before a failover, let the others catch up, or give them replica-priority 0"
+    return [Finding("warning", "store", text, hint)]
 
 
 async def _check_other_primaries(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
@@ -39,9 +39,22 @@ async def check_offers(link: RedisLink, keys: Keys) -> list[Finding]:
                 await require_commands(connection, link.url, keys)
                 (identity,) = await connection.run(IDENTIFY, [keys.record])
                 mode = _ANONYMOUS if is_anonymous(identity) else _IDENTIFIED
-                return [mode, _NO_WAIT] if await _lacks_wait(connection) else [mode]
+                findings = [mode, _NO_WAIT] if await _lacks_wait(connection) else [mode]
+                return findings + await _check_subscriber(connection, keys)
     except PeerUpgradeError as error:
         return [Finding("error", "store", error.message, error.hint)]
+
+
+async def _check_subscriber(connection: StoreConnection, keys: Keys) -> list[Finding]:
+    """Report a server that runs no scripts on a subscribed connection, as every node needs."""
+    with suppress(ReplyError):  # the node reports that itself
+        await connection.subscribe([keys.probe], lambda _: None)
+    try:
+        await connection.run(IDENTIFY, [keys.record])
+    except ReplyError as error:
+        text = f'it runs no scripts on a connection that has subscribed ("{error}")'
+        return [Finding("error", "store", text, "use a server that allows this, as Redis does")]
+    return []
 
 
 async def _lacks_wait(connection: StoreConnection) -> bool:
