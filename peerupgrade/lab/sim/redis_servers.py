@@ -44,9 +44,10 @@ _Promise: TypeAlias = (
     | requests.TakeSlot
     | requests.SkipMigration
 )
-REPLICA_LAG_S = (
-    1.0  # a primary without its replica accepts writes this long (`min-replicas-max-lag`)
-)
+# How long an isolated primary accepts writes after its replica was promoted (R21). That is up to
+# `min-replicas-max-lag` and 2 s, less the time until the promotion: 0 with the guide's settings.
+DEFAULT_LAG_S = 12.0  # with the defaults of Redis and a promotion at once
+REPLICA_LAG_S = 1.0  # what leases tolerate without a longer `quarantine_s`
 
 
 @dataclass(slots=True)
@@ -188,13 +189,13 @@ class SimStore:
         self._lose_receipts()
         self.up = True
 
-    def abandon(self, now_s: float) -> SimStore:
-        """Fail over to the replica, and return the old primary, which keeps running separately."""
+    def abandon(self, now_s: float, lag_s: float = REPLICA_LAG_S) -> SimStore:
+        """Fail over to the replica, and return the old primary, which writes on for `lag_s`."""
         old = SimStore(
             with_replica=True,
             state=self.state,
             replica_up=False,
-            refuses_writes_from_s=now_s + REPLICA_LAG_S,
+            refuses_writes_from_s=now_s + lag_s,
             process=self.process,
             skew_ms=self.skew_ms,
             is_anonymous=self.is_anonymous,

@@ -6,6 +6,7 @@ from peerupgrade.adapters.memory_store import LockState
 from peerupgrade.lab.sim.faults.injection import Injection
 from peerupgrade.lab.sim.faults.network_faults import reconnect
 from peerupgrade.lab.sim.machines.observed import PartitionRestarted, WritesLost
+from peerupgrade.lab.sim.redis_servers import DEFAULT_LAG_S, REPLICA_LAG_S
 
 
 def restart(fault: Injection, *, loses_writes: bool) -> bool:
@@ -53,7 +54,8 @@ def split(fault: Injection) -> bool:
     machines = list(world.machines.values())
     if not (world.store.with_replica and world.store.up and machines):
         return False
-    old = world.store.abandon(world.agenda.now_s)
+    lag_s = REPLICA_LAG_S if world.config.lease_s else fault.rng.uniform(0.0, DEFAULT_LAG_S)
+    old = world.store.abandon(world.agenda.now_s, lag_s)
     world.observe(world, WritesLost())
     left_behind = fault.rng.sample(machines, fault.rng.randint(1, len(machines)))
     for machine in left_behind:
@@ -66,7 +68,7 @@ def split(fault: Injection) -> bool:
             world.expect_report(machine)  # what it has told the old primary is lost
             reconnect(fault, machine)
 
-    fault.later(0.3, 8.0, heal)
+    fault.later(0.3, 7.0 + lag_s, heal)
     world.network.resubscribe(*machines)
     return True
 
