@@ -177,7 +177,7 @@ class NodeJobs:
         ending = asyncio.ensure_future(self._record_end(context))
         while not ending.done():
             with suppress(asyncio.CancelledError):
-                await asyncio.shield(ending)
+                await asyncio.wait([ending])
         await ending
 
     async def _record_end(self, context: _Context) -> None:

@@ -198,6 +198,20 @@ async def test_a_slow_connection_is_established_in_the_end(server, name):
 
 
 @pytest.mark.asyncio
+async def test_a_connection_that_fails_after_its_call_leaves_no_traceback(server, name, caplog):
+    """Python 3.14 would log one if the attempt were shielded."""
+    async with server:
+        link = SlowLink(parse_store_url(server.url), timeout_s=10.0, slot_key="x")
+    lock = RedisLockServer(link, name, ttl_s=TTL_S, is_store=False)
+    assert await lock.call(AcquireLock("m1", 60_000)) == UNANSWERED
+    link.arrives.set()
+    while link.connects == 1:
+        assert await lock.call(AcquireLock("m1", 60_000)) == UNANSWERED
+    await lock.aclose()
+    assert not [record for record in caplog.records if record.name == "asyncio"]
+
+
+@pytest.mark.asyncio
 async def test_closing_while_it_connects(server, name):
     async with server, lock_of(server, name) as lock:
         os.kill(server.pid, signal.SIGSTOP)

@@ -70,7 +70,8 @@ class Succession:
             last = old
         finally:
             self._ending = asyncio.create_task(self._end(last, served=last is old))
-            await asyncio.shield(self._ending)
+            await asyncio.wait([self._ending])
+            self._ending.result()
         return True
 
     async def until_alone(self) -> None:

@@ -137,6 +137,9 @@ def with_database(check: Callable[[], bool | None]) -> Callable[[], Awaitable[bo
             or running.get_loop() is not asyncio.get_running_loop()
         ):
             running = in_database_thread(check)
-        return await asyncio.shield(running)
+            # Otherwise asyncio would log a failure for which nobody waits any longer.
+            running.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
+        await asyncio.wait([attempt := running])
+        return attempt.result()
 
     return run

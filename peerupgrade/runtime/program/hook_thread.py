@@ -69,8 +69,9 @@ class HookThread:
             else in_thread_alone(work, self._hold_s)
         )
         self.unreported = hook
+        await asyncio.wait([running := self._running])
         try:
-            result = await asyncio.shield(self._running)
+            result = running.result()
         except Exception as error:
             self.unreported = None
             if any(words in str(error) for words in _WRONG_THREAD):

@@ -339,6 +339,6 @@ async def open_site(
     finally:
         closing = asyncio.create_task(stack.aclose())
         try:
-            await asyncio.shield(closing)
+            await asyncio.wait([closing])
         finally:  # Ctrl-C may come during the cleanup, too
             await closing
