@@ -8,6 +8,7 @@ import time
 import psutil
 import pytest
 import pytest_asyncio
+import redis
 
 from peerupgrade import PeerUpgradeError
 from peerupgrade.adapters.embedded.address import free_port
@@ -126,6 +127,34 @@ async def test_a_planned_failover_loses_no_write(stack, tmp_path, binary, listed
         await goes_on(acknowledged)
     async with made(url_of(ports[1])) as reader:
         assert len(await reader.collection("notes").get_many(acknowledged)) == len(acknowledged)
+
+
+async def test_a_write_fails_although_the_announcement_of_the_failover_is_late(stack, tmp_path):
+    old, new = await topologies.pair(stack, tmp_path, binary := find_server())
+    port = await stack.enter_async_context(
+        topologies.sentinel(tmp_path / "s", binary, port_of(old))
+    )
+    await topologies.watched_with_a_replica(port, "")
+    late = await stack.enter_async_context(Proxy(("127.0.0.1", port)))
+    link = link_to(url_of(late.port), 60)
+    await stack.enter_async_context(link.access.sentinels.following(60))
+    connection = await stack.enter_async_context(connected(link))
+
+    async def is_followed():
+        return any(client["sub"] == "3" for client in await run(at(port), "CLIENT LIST"))
+
+    async def is_promoted():
+        with contextlib.suppress(redis.ConnectionError):  # the promotion closes all connections
+            return (await run(new.url, "INFO", "replication"))["role"] == "master"
+
+    await eventually(is_followed)
+    late.hold()
+    await run(at(port), "SENTINEL", "FAILOVER", "main")
+    await eventually(is_promoted)
+    await connection.ask("SET", "k", "lost")
+    asyncio.get_running_loop().call_soon(late.heal)
+    with pytest.raises(OSError, match="the Sentinels are replacing"):
+        await link.access.sentinels.confirm(connection)
 
 
 async def test_unlisted_sentinels_that_cannot_be_asked_are_named_and_stop_no_write(
