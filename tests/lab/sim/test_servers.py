@@ -64,7 +64,7 @@ def isolate(seed, lag_s, quarantine_s, *, with_job):
     world.network.resubscribe(old, new)
     run(quarantine_s + 20.0)
     assert world.store.state.record.acting == world.versions[1]
-    assert world.running == [new] * with_job
+    assert world.jobs.running == [new] * with_job
 
 
 @pytest.mark.parametrize("seed", range(3))
