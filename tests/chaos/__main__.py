@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tests.chaos.report import gaps, show, summary
 from tests.chaos.run import Run
+from tests.chaos.sentinel_run import SentinelRun
 
 _PROGRESS_EVERY_S = 10.0
 
@@ -23,7 +24,11 @@ def parse(arguments):
     parser.add_argument("--seed", default="", help="the plan is drawn from it [default: any]")
     parser.add_argument("--keep", type=Path, help="keep journals and logs in this new directory")
     parser.add_argument("--json", action="store_true", help="print the result for programs")
-    parser.add_argument("--anonymous", action="store_true", help="deny nodes INFO, CONFIG and WAIT")
+    store = parser.add_mutually_exclusive_group()
+    store.add_argument("--anonymous", action="store_true", help="deny nodes INFO, CONFIG and WAIT")
+    store.add_argument(
+        "--sentinels", action="store_true", help="the guide's Sentinels, in a network that splits"
+    )
     return parser.parse_args(arguments)
 
 
@@ -54,13 +59,16 @@ def main(arguments=None):
         directory = options.keep.absolute()
         directory.mkdir(parents=True)
     print(f"seed {seed}, in {directory}", file=sys.stderr, flush=True)
-    run = Run(directory, seed, anonymous=options.anonymous)
-    verdict = asyncio.run(run_for(run, options.minutes))
-    missing = [] if run.interrupted.is_set() else gaps(verdict, options.minutes * 60)
-    if options.json:
-        print(json.dumps({"seed": seed, **summary(verdict), "missing": missing}, indent=2))
+    if options.sentinels:
+        run = SentinelRun(directory, seed)
     else:
-        show(verdict)
+        run = Run(directory, seed, anonymous=options.anonymous)
+    verdict = asyncio.run(run_for(run, options.minutes))
+    missing = [] if run.interrupted.is_set() else gaps(verdict, run, options.minutes * 60)
+    if options.json:
+        print(json.dumps({"seed": seed, **summary(verdict, run), "missing": missing}, indent=2))
+    else:
+        show(verdict, run)
     for what in missing:
         print(f"missing: {what}", file=sys.stderr)
     if verdict.violations:

@@ -32,6 +32,7 @@ from peerupgrade.lab.invariants import (
     mutually_understood,
     operates_within_supported,
 )
+from tests.chaos.jobs import check_jobs
 from tests.chaos.journal import CLOCK_ERROR_S
 
 HEARS_WITHIN_S = 3.0
@@ -59,6 +60,7 @@ class Verdict:
     values_lost: int = 0
     exemptions: int = 0
     counts: Counter = field(default_factory=Counter)
+    seconds: dict = field(default_factory=dict)
     faults: Counter = field(default_factory=Counter)
     points: Counter = field(default_factory=Counter)
     said: set = field(default_factory=set)
@@ -114,6 +116,7 @@ def judge(lines):
         elif line["kind"] == "hung":
             verdict.violated(line, f"L2: {line['node']} did not end when it was told to stop")
     _count(lines, verdict)
+    check_jobs(lines, verdict)
     return verdict
 
 

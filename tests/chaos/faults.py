@@ -207,34 +207,42 @@ class Faults:
 
     # --- servers ----------------------------------------------------------------------------------
 
+    def _outage(self, *, forgets=False):
+        return self._journal.lasting("outage", forgets=forgets)
+
     async def _kill_store(self, fault):
         async with self._store_changing:
             self._note(fault, "store")
-            await self._servers.store.restart(fault.for_s)
+            with self._outage(forgets=True):
+                await self._servers.store.restart(fault.for_s)
             await self._servers.replicate()
 
     async def _pause_store(self, fault):
         async with self._store_changing:
             self._note(fault, "store")
-            await self._servers.store.pause(fault.for_s)
+            with self._outage():
+                await self._servers.store.pause(fault.for_s)
 
     async def _pause_clients(self, fault):
         async with self._store_changing:
             self._note(fault, "store")
             for_ms = round(fault.for_s * 1000)
-            await self._servers.store.ask("CLIENT", "PAUSE", for_ms, "ALL")
-            await asyncio.sleep(fault.for_s)
+            with self._outage():
+                await self._servers.store.ask("CLIENT", "PAUSE", for_ms, "ALL")
+                await asyncio.sleep(fault.for_s)
 
     async def _sleep_store(self, fault):
         async with self._store_changing:
             self._note(fault, "store")
-            await self._servers.store.ask("DEBUG", "SLEEP", fault.for_s)
+            with self._outage():
+                await self._servers.store.ask("DEBUG", "SLEEP", fault.for_s)
 
     async def _fail_over(self, fault):
         async with self._store_changing:
             self._note(fault, "store")
             began_s = now_s()
-            old = await self._servers.fail_over(lag_s=fault.for_s)
+            with self._outage(forgets=True):
+                old = await self._servers.fail_over(lag_s=fault.for_s)
             await self._history.read(old)
             forgotten = await self._members(old) - await self._members(self._servers.store)
             self._lost(fault, began_s, forgotten)
@@ -244,7 +252,8 @@ class Faults:
         async with self._store_changing:
             self._note(fault, "store")
             began_s = now_s()
-            members = await self._history.read_and_flush(self._servers.store)
+            with self._outage(forgets=True):
+                members = await self._history.read_and_flush(self._servers.store)
             self._lost(fault, began_s, members)
 
     async def _members(self, server):
@@ -262,18 +271,21 @@ class Faults:
     async def _set_store(self, setting, bad, good, fault):
         async with self._store_changing:
             self._note(fault, "store")
-            await self._servers.store.ask("CONFIG", "SET", setting, bad)
-            await asyncio.sleep(fault.for_s)
-            await self._servers.store.ask("CONFIG", "SET", setting, good)
+            with self._outage():
+                await self._servers.store.ask("CONFIG", "SET", setting, bad)
+                await asyncio.sleep(fault.for_s)
+                await self._servers.store.ask("CONFIG", "SET", setting, good)
 
     async def _kill_lock(self, fault):
         async with self._lock_changing:
             number = int(fault.target * len(self._servers.locks))
             self._note(fault, f"lock{number + 1}")
-            await self._servers.locks[number].restart(fault.for_s)
+            with self._journal.lasting("lock outage", server=number, forgets=True):
+                await self._servers.locks[number].restart(fault.for_s)
 
     async def _pause_lock(self, fault):
         async with self._lock_changing:
             number = int(fault.target * len(self._servers.locks))
             self._note(fault, f"lock{number + 1}")
-            await self._servers.locks[number].pause(fault.for_s)
+            with self._journal.lasting("lock outage", server=number, forgets=False):
+                await self._servers.locks[number].pause(fault.for_s)

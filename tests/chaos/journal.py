@@ -22,6 +22,11 @@ Of one start of a node (`node`, `start`), by its worker, or by whoever runs it:
     unreadable  error: a note that it cannot read
     unsafe      version: a rollout installed it while the node operated
     point       name, action: a crash point was reached, and the action taken
+    has job     its program has registered the master job
+    tick        epoch, run: the job works; `run` counts how often this process has begun it
+    stopping    it is about to be stopped or killed
+    frozen      began_s: it stood still by SIGSTOP until now
+    stalled     began_s: it stood still until now, by its own measurement; without `node`, the run
 
 Of the cluster, by the run:
 
@@ -34,13 +39,20 @@ Of the cluster, by the run:
     excluded    name, incarnation
     asked       began_s, acting: the acting version that the store itself answered
     fault       name, target: injected now
+    outage      began_s, forgets: the store was unusable until now, and may have lost writes
+    lock outage began_s, forgets, server: the same of a further lock server
+    job wanted  lock_ttl_s, quarantine_s: the job should run from here on, until `job over`
     rolled back version: half of the nodes had it, and went back
     stuck       why: an upgrade did not end when the faults had
 """
 
 import json
 import os
+import threading
 import time
+from contextlib import contextmanager
+
+from tests.chaos.jobs import STALL_S, TICK_S
 
 CLOCK_ERROR_S = 0.002  # of times that the store gives in whole milliseconds
 
@@ -66,6 +78,38 @@ class Journal:
         at_s = now_s() if at_s is None else at_s
         line = {"at_s": round(at_s, 6), "kind": kind, **self._common, **what}
         os.write(self._fd, json.dumps(line).encode() + b"\n")
+
+    @contextmanager
+    def lasting(self, kind, **what):
+        """Write a line at the end of the block, with the time of its beginning."""
+        began_s = now_s()
+        try:
+            yield
+        finally:
+            self.write(kind, began_s=began_s, **what)
+
+    @contextmanager
+    def noting_stalls(self):
+        """Write down when this process stands still, as it does on a machine that is too busy.
+
+        A thread measures that, so a node that blocks its own event loop has no such excuse.
+        """
+        is_over = threading.Event()
+
+        def watch():
+            before_s = now_s()
+            while not is_over.wait(TICK_S):
+                began_s, before_s = before_s, now_s()
+                if before_s - began_s > TICK_S + STALL_S:
+                    self.write("stalled", at_s=before_s, began_s=began_s)
+
+        thread = threading.Thread(target=watch, daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
 
     def close(self):
         os.close(self._fd)

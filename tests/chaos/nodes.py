@@ -10,6 +10,7 @@ import os
 import shlex
 import signal
 import sys
+import time
 from contextlib import AsyncExitStack, suppress
 from itertools import cycle
 from pathlib import Path
@@ -37,6 +38,7 @@ _POLL_S = 0.1
 _NOTICED_S = 3.0  # until an operator sees that a version cannot be read
 _GIVEN_UP_S = 30.0  # until one no longer expects that an agent brings it back
 _LOADED_WITHIN_S = 10.0
+_TICKS_WITHIN_S = 0.2
 _TOO_OLD = b"its release of peerupgrade does not speak protocol level"
 _UNREADABLE = b"it must print only the version"
 
@@ -56,6 +58,7 @@ class Place:
     """
 
     leaves = has_points = True
+    machine = ""  # the path of its network namespace, if it has one of its own
 
     def __init__(self, number, directory, servers, **settings):
         self.number, self.directory, self.servers = number, directory, servers
@@ -73,7 +76,7 @@ class Place:
         self._stack = AsyncExitStack()
 
     async def __aenter__(self):
-        self.proxies = await self.servers.proxies(self._stack)
+        await self._connect()
         self._journal = Journal(self.directory / f"place{self.number}.journal")
         self._keeping = asyncio.create_task(self._keep())
         return self
@@ -85,6 +88,13 @@ class Place:
         await self.kill()
         self.lose_machine()
         await self._stack.aclose()
+
+    async def _connect(self):
+        self.proxies = await self.servers.proxies(self._stack)
+
+    def _urls(self):
+        store, *locks = map(url_of, self.proxies)
+        return {"store": store, "lock_servers": locks}
 
     @property
     def has_lease(self):
@@ -114,8 +124,7 @@ class Place:
                 "name": self.name,
                 "installed": release.version,
                 "lowest_supported": release.lowest,
-                "store": url_of(self.proxies[0]),
-                "lock_servers": [url_of(proxy) for proxy in self.proxies[1:]],
+                **self._urls(),
                 "state_dir": str(self.directory / f"{self.name}-{self.disk}"),
                 **self.settings,
             }
@@ -127,11 +136,14 @@ class Place:
         """SIGKILL; on return the process is certainly gone."""
         self.wanted = False
         if self.running is not None:
+            if not self.running.ended:
+                self.running.note("stopping")
             await self.running.kill()
 
     async def stop(self, *, leave):
         """In order; killed if it takes too long, so on return it is certainly gone."""
         self.wanted = False
+        self.running.note("stopping")
         try:
             await asyncio.wait_for(self.running.stop(leave), _END_S)
         except TimeoutError:
@@ -207,6 +219,15 @@ class Place:
 
 class WorkerPlace(Place):
     """A node that is embedded in a program."""
+
+    @property
+    def ticks(self):
+        """The journal of its job."""
+        return self.directory / f"ticks{self.number}.journal"
+
+    @property
+    def runs_job(self):
+        return self.ticks.exists() and time.time() < self.ticks.stat().st_mtime + _TICKS_WITHIN_S
 
     def _made(self, start):
         return _Worker(self, start, self._journal)
@@ -324,12 +345,15 @@ class _Running:
 
     def stopped_itself(self):
         """Or is about to: a signal of ours could come before its own, and be one too many."""
+        if not self._stops:
+            self._frozen_s = now_s()
         self._stops += 1
 
     def resume(self):
         self._stops -= 1
         if not self._stops:
             self.signal(signal.SIGCONT)
+            self.note("frozen", began_s=self._frozen_s)
 
     def signal(self, number):
         raise NotImplementedError
@@ -350,6 +374,8 @@ class _Worker(_Running):
                 "software": str(place.software),
                 "disk": place.disk,
                 "journal": str(place.directory / f"{self.name}.journal"),
+                "ticks": str(place.ticks),
+                "machine": place.machine,
                 "writers": place.writers,
                 "armed": place.armed,
             }

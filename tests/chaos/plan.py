@@ -46,6 +46,18 @@ FAULTS = {
     "store full": (0.2, 2.0),
     "store refuses writes": (0.2, 2.0),
 }
+# With Sentinels, one fault follows the other, and lasts so much longer than the job's pause.
+SENTINEL_FAULTS = {
+    "primary cut off with the master": (1.0, 4.0),
+    "primary cut off without the master": (1.0, 4.0),
+    "replica cut off with the master": (1.0, 4.0),
+    "planned failover": (0.0, 0.0),
+    "primary killed": (0.0, 2.0),
+    "store restarted beside a dead member": (0.0, 2.0),
+    "store flushed": (0.0, 0.0),
+    "master killed": (0.0, 2.0),
+    "master frozen": (0.0, 2.0),
+}
 _COPIES = (1, 3)  # of each kind in one deck
 _GAP_S = (0.3, 1.5)
 _STEP_S = (0.05, 0.8)
@@ -84,12 +96,13 @@ class Upgrade:
 class Plan:
     """Everything that is drawn."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, faults=FAULTS, copies=_COPIES):
+        self.faults = faults
         self._for_faults = Random(f"{seed} faults")
         self._for_upgrades = Random(f"{seed} upgrades")
         self._for_points = Random(f"{seed} points")
         weights = Random(f"{seed} weights")
-        self.copies = {name: weights.randint(*_COPIES) for name in FAULTS}
+        self.copies = {name: weights.randint(*copies) for name in faults}
         self._deck = []
         self._points = {"common": deque(COMMON_POINTS), "rare": deque(RARE_POINTS)}
         for names in self._points.values():
@@ -103,7 +116,7 @@ class Plan:
             self._deck = [name for name, copies in self.copies.items() for _ in range(copies)]
             chance.shuffle(self._deck)
         name = self._deck.pop()
-        for_s = chance.uniform(*FAULTS[name])
+        for_s = chance.uniform(*self.faults[name])
         return Fault(name, chance.random(), for_s, chance.uniform(*_GAP_S))
 
     def upgrade(self, nodes):

@@ -3,62 +3,61 @@
 from rich.console import Console
 from rich.table import Table
 
-from tests.chaos.plan import FAULTS
-from tests.chaos.points import CRASH_POINTS
-
 COUNTED = (
     "turns of rollouts",
     "raises",
     "operations",
-    "values written",
-    "values read",
     "notes written",
     "notes read",
     "acting version read",
 )
 # Few enough for a slow machine that does other work; two idle cores complete some eight a minute.
 _SECONDS_OF_AN_UPGRADE_AT_MOST = 60.0
-_ALL_KINDS_WITHIN_S = 120.0
 _ALL_POINTS_WITHIN_S = 1500.0
 
 
-def summary(verdict):
+def summary(verdict, run):
     """Everything that is shown, as plain values."""
     return {
         **verdict.counts,
-        "faults": {name: verdict.faults[name] for name in FAULTS},
-        "crash points": {name: verdict.points[name] for name in CRASH_POINTS},
-        "crash points never reached": [name for name in CRASH_POINTS if not verdict.points[name]],
+        "seconds": verdict.seconds,
+        "faults": {name: verdict.faults[name] for name in run.kinds},
+        "crash points": {name: verdict.points[name] for name in run.crash_points},
+        "crash points never reached": [
+            name for name in run.crash_points if not verdict.points[name]
+        ],
         "cut off without a lease (see the guide: guarantees)": verdict.exemptions,
         "violations": verdict.violations,
         "values lost": verdict.values_lost,
     }
 
 
-def gaps(verdict, seconds):
+def gaps(verdict, run, seconds):
     """What such a run should have brought about and did not: then it says nothing about that.
 
     Some crash points come seldom, so a short run need not reach them.
     """
     counts = verdict.counts
-    found = [name for name in COUNTED if not counts[name]]
+    found = [name for name in run.counted if not counts[name]]
     if counts["upgrades completed"] < seconds / _SECONDS_OF_AN_UPGRADE_AT_MOST:
         found.append(f"only {counts['upgrades completed']} upgrades completed")
-    if seconds >= _ALL_KINDS_WITHIN_S:
-        found += [name for name in FAULTS if not verdict.faults[name]]
+    if seconds >= run.all_kinds_within_s:
+        found += [name for name in run.kinds if not verdict.faults[name]]
     if seconds >= _ALL_POINTS_WITHIN_S:
-        found += [name for name in CRASH_POINTS if not verdict.points[name]]
+        found += [name for name in run.crash_points if not verdict.points[name]]
     return found
 
 
-def show(verdict, console=None):
+def show(verdict, run, console=None):
     """The table."""
-    said = summary(verdict)
+    said = summary(verdict, run)
     table = Table(show_header=False)
     table.add_column()
     table.add_column(justify="right")
     for name in verdict.counts:
         table.add_row(name, f"{said[name]:,}")
+    for name, seconds in verdict.seconds.items():
+        table.add_row(name, f"{seconds:.2f} s")
     _add_section(table, "faults injected", said["faults"])
     _add_section(table, "crash points reached", said["crash points"])
     table.add_section()

@@ -18,7 +18,9 @@ from tests.chaos.journal import Journal, now_s, read_journals
 from tests.chaos.nodes import AgentPlace, WorkerPlace
 from tests.chaos.operators import History, Operator
 from tests.chaos.plan import Plan
+from tests.chaos.points import CRASH_POINTS
 from tests.chaos.release import Release
+from tests.chaos.report import COUNTED
 from tests.chaos.servers import Servers, url_of
 from tests.support.releases import last_wheel, unpack
 
@@ -59,6 +61,11 @@ class Run:
         faults: whether there are any.
     """
 
+    settings = _SETTINGS
+    crash_points = CRASH_POINTS
+    counted = (*COUNTED, "values written", "values read")
+    all_kinds_within_s = 120.0
+
     def __init__(self, directory, seed, *, faults=True, anonymous=False):
         self._anonymous = anonymous
         self.directory = directory
@@ -69,6 +76,15 @@ class Run:
         self.interrupted = asyncio.Event()
         self._began_s = now_s()
         self._doing = "setting up"
+
+    @property
+    def kinds(self):
+        """The names of the faults that it injects."""
+        return tuple(self._plan.faults)
+
+    @property
+    def _with_points(self):
+        return self._with_faults and bool(self.crash_points)
 
     def progress(self):
         """One line."""
@@ -82,13 +98,17 @@ class Run:
         """
         async with AsyncExitStack() as stack:
             await self._set_up(stack)
+            self._watch(stack)
             await self._form()
+            times = {name: self.settings[name] for name in ("lock_ttl_s", "quarantine_s")}
+            self._journal.write("job wanted", **times)
             deadline_s = now_s() + duration_s
             while now_s() < deadline_s and not self.interrupted.is_set():
                 try:
                     await self._round()
                 except TimeoutError:
                     self._stuck("an operator's command stayed without an answer")
+            self._journal.write("job over")
             await self._take_down()
         return judge(read_journals(self.directory))
 
@@ -115,6 +135,9 @@ class Run:
         self._faults = Faults(
             self._servers, self._places, self._operator, self._history, self._journal
         )
+
+    def _watch(self, stack):
+        stack.enter_context(self._journal.noting_stalls())
         self._arming = Arming(self._plan, self._places, self._operator, self._journal)
         watching = [
             asyncio.create_task(work)
@@ -124,7 +147,7 @@ class Run:
 
     async def _form(self):
         """Let one with crash points become master first: whoever forms the cluster has them."""
-        arming = asyncio.create_task(self._arming.form() if self._with_faults else asyncio.sleep(0))
+        arming = asyncio.create_task(self._arming.form() if self._with_points else asyncio.sleep(0))
         names = [place.name for place in self._places]
         for place in sorted(self._places, key=lambda place: not place.has_points):
             place.writers = names
@@ -147,7 +170,8 @@ class Run:
                 await place.stop(leave=False)
         await self._history.read(self._servers.store)
         keys = {line["key"] for line in read_journals(self.directory) if line["kind"] == "wrote"}
-        await self._operator.read_all_values(keys)
+        if keys:
+            await self._operator.read_all_values(keys)
 
     # --- one round --------------------------------------------------------------------------------
 
@@ -156,7 +180,7 @@ class Run:
         old, self._release = self._release, self._release.next
         driver = self._driver(upgrade) if upgrade.driven else None
         driving = asyncio.create_task(driver.run() if driver else _nothing())
-        arming = asyncio.create_task(self._arming.run() if self._with_faults else _nothing())
+        arming = asyncio.create_task(self._arming.run() if self._with_points else _nothing())
         try:
             self._doing = "under faults"
             await self._upgrade_under_faults(upgrade, old, driver)
@@ -173,7 +197,7 @@ class Run:
     def _driver(self, upgrade):
         half = len(self._places) // 2 if upgrade.rolled_back else 0
         version = self._release.version
-        if upgrade.failures and self._with_faults:  # chance alone seldom makes use of them
+        if upgrade.failures and self._with_points:  # chance alone seldom makes use of them
             self._places[-1].spoil_installation()
         return Driver(self._operator, self._journal, version, upgrade.failures, half)
 

@@ -27,8 +27,9 @@ async def test_upgrades_complete_under_every_fault_without_lost_data(tmp_path):
     # It may take longer than the limit for other tests.
     faulthandler.dump_traceback_later(_SECONDS + _ENDS_WITHIN_S, exit=True)
     print(f"seed {seed}, in {directory}")
-    verdict = await Run(directory, seed).go(_SECONDS)
-    show(verdict)
+    run = Run(directory, seed)
+    verdict = await run.go(_SECONDS)
+    show(verdict, run)
     assert verdict.violations == []
     assert verdict.values_lost == 0
     assert verdict.counts["upgrades completed"] > 0

@@ -1,7 +1,7 @@
 """One node of a chaos run, embedded in a process of its own.
 
-It does guarded operations all the time, on the shared store, and keeps a journal. Commanded by
-lines of JSON:
+It does guarded operations all the time, on the shared store, has a master job, and keeps a journal.
+Commanded by lines of JSON:
 
     {"do": "installed", "installed": "1.2", "lowest": "1.1"}
     {"do": "arm", "points": {"common": ["before admit", "die"]}}
@@ -16,6 +16,7 @@ import random
 import signal
 import sys
 import traceback
+from itertools import count
 from pathlib import Path
 
 from redis.exceptions import RedisError
@@ -32,7 +33,9 @@ from peerupgrade.errors import (  # noqa: E402
 )
 from tests.chaos import points as crash_points  # noqa: E402
 from tests.chaos.client import Values, connect  # noqa: E402
+from tests.chaos.jobs import TICK_S  # noqa: E402
 from tests.chaos.journal import Journal, now_s  # noqa: E402
+from tests.chaos.network import enter  # noqa: E402
 from tests.chaos.notes import Notes  # noqa: E402
 from tests.chaos.release import Release, write_installed  # noqa: E402
 
@@ -56,6 +59,8 @@ class Worker:
     def __init__(self, given):
         self.name, self.start = given["settings"]["name"], given["start"]
         self.journal = Journal(given["journal"], node=self.name, start=self.start)
+        self.ticks = Journal(given["ticks"], node=self.name, start=self.start)
+        self.runs = count(1)
         self.points = crash_points.Points(self._reached, given["armed"])
         self.settings = Settings(**given["settings"])
         self.writers = given["writers"]
@@ -92,6 +97,8 @@ class Worker:
             settings.lowest_supported,
         )
         self._take_turns()
+        self.node.while_master(self._job)
+        self.journal.write("has job")
         newest = Release.of(settings.installed).number
         for number in range(max(0, newest - _RELEASES), newest + _RELEASES):
             self.node.before(f"1.{number}")(_prepare)
@@ -120,6 +127,16 @@ class Worker:
                 task.result()  # raises what it died of
         if not self.stopped.is_set():
             raise ended.result()
+
+    async def _job(self, epoch):
+        run = next(self.runs)
+        try:
+            while True:
+                self.ticks.write("tick", epoch=epoch, run=run)
+                await asyncio.sleep(TICK_S)
+        finally:
+            await asyncio.sleep(TICK_S)  # the next master must wait for the cleanup, too
+            self.ticks.write("tick", epoch=epoch, run=run)
 
     # --- its turn in a rollout --------------------------------------------------------------------
 
@@ -176,8 +193,10 @@ class Worker:
 
     async def _operate(self):
         timeout_s = self.settings.guard_max_s
-        client = connect(self.settings.store, timeout_s)
-        values = Values(client, self.journal, self.settings.cluster, self.name, self.start)
+        values = None
+        if self.settings.store.startswith("redis://"):  # their client cannot follow Sentinels
+            client = connect(self.settings.store, timeout_s)
+            values = Values(client, self.journal, self.settings.cluster, self.name, self.start)
         while True:
             await asyncio.sleep(_BETWEEN_OPERATIONS_S * random.uniform(0.5, 1.5))
             if self.drained:
@@ -192,7 +211,8 @@ class Worker:
             except DataError as error:
                 self.journal.write("unreadable", error=str(error))
             except (RedisError, OSError, TimeoutError):
-                await values.reconnect()
+                if values is not None:
+                    await values.reconnect()
 
     async def _operation(self, values):
         self._note_lease()
@@ -202,8 +222,9 @@ class Worker:
             self.journal.write(
                 "operation", began_s=began_s, version=version, incarnation=incarnation
             )
-            await values.write(version)
-            await values.read(random.choice(self.writers))
+            if values is not None:
+                await values.write(version)
+                await values.read(random.choice(self.writers))
             await self.notes.write(version)
             await self.notes.read(random.choice(self.writers))
 
@@ -239,9 +260,13 @@ def show_tasks():
 
 async def main():
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, show_tasks)
-    worker = Worker(json.loads(os.environ["WORKER_SETTINGS"]))
+    given = json.loads(os.environ["WORKER_SETTINGS"])
+    if given["machine"]:
+        enter(given["machine"])
+    worker = Worker(given)
     try:
-        await worker.run()
+        with worker.journal.noting_stalls():
+            await worker.run()
     except PeerUpgradeError as error:
         traceback.print_exc()  # into its log, because the exit code does not say which error it was
         say(error=str(error), rule=getattr(error, "rule", ""))
