@@ -14,7 +14,8 @@ A run of the job lasts from its first tick to its last. There are three checks:
     the master is in trouble    an election, however long the trouble lasts
     a node without the job      the time for which it names no successor, once
       is elected
-    no node could run the job   that long, and an election
+    no node could run the job   that long, and an election; but only in a run that takes all
+                                nodes down at times
 
 So trouble of a node that does not have the master's lock explains nothing.
 """
@@ -139,8 +140,9 @@ def _check_pauses(lines, by_kind, verdict):
     causes = [
         *_outages(by_kind, wanted),
         *(_Cause(at_s, at_s, elect_s) for at_s in _troubles_of_masters(lines, elections)),
-        *(_Cause(*times, elect_s) for times in _without_candidates(lines)),
     ]
+    if not wanted["spares_nodes"]:
+        causes += [_Cause(*times, elect_s) for times in _without_candidates(lines)]
     with_job = {line["node"] for line in by_kind["has job"]}
     ticks = [t["at_s"] for t in by_kind["tick"] if wanted["at_s"] < t["at_s"] < over["at_s"]]
     longest_s = longest_after_s = 0.0

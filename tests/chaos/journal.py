@@ -41,7 +41,7 @@ Of the cluster, by the run:
     fault       name, target: injected now
     outage      began_s, forgets: the store was unusable until now, and may have lost writes
     lock outage began_s, forgets, server: the same of a further lock server
-    job wanted  lock_ttl_s, quarantine_s: the job should run from here on, until `job over`
+    job wanted  lock_ttl_s, quarantine_s, spares_nodes: the job should run until `job over`
     rolled back version: half of the nodes had it, and went back
     stuck       why: an upgrade did not end when the faults had
 """

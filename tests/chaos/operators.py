@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import suppress
 
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.keys import Keys
@@ -14,6 +15,7 @@ from peerupgrade.core.messages.requests import (
     ReleaseHold,
     SetHold,
 )
+from peerupgrade.core.model.member import MembershipState
 from tests.chaos.client import connect, read_value
 from tests.chaos.journal import CLOCK_ERROR_S, now_s
 from tests.support.observer import Observer
@@ -127,6 +129,17 @@ class Operator(Observer):
             while not isinstance(reply := await self.store.call(request), answers):
                 await asyncio.sleep(_AGAIN_S)
         return reply
+
+    async def until_serving(self, name, installed):
+        """Wait a while for a member to serve with this version installed."""
+
+        def serves(snapshot):
+            member = snapshot.members.get(name)
+            is_serving = member is not None and member.membership is MembershipState.SERVING
+            return is_serving and str(member.installed) == installed
+
+        with suppress(AssertionError):
+            await self.until(serves, _PERSIST_S)
 
     # --- watching: tasks that run until they are cancelled ----------------------------------------
 

@@ -59,12 +59,14 @@ class Run:
         directory: for everything; the journals stay there.
         seed: the plan is drawn from it.
         faults: whether there are any.
+        anonymous: whether the store hides its identity from the nodes.
     """
 
     settings = _SETTINGS
     crash_points = CRASH_POINTS
     counted = (*COUNTED, "values written", "values read")
     all_kinds_within_s = 120.0
+    spares_nodes = False  # whether its faults and upgrades always leave a node that can serve
 
     def __init__(self, directory, seed, *, faults=True, anonymous=False):
         self._anonymous = anonymous
@@ -101,7 +103,7 @@ class Run:
             self._watch(stack)
             await self._form()
             times = {name: self.settings[name] for name in ("lock_ttl_s", "quarantine_s")}
-            self._journal.write("job wanted", **times)
+            self._journal.write("job wanted", spares_nodes=self.spares_nodes, **times)
             deadline_s = now_s() + duration_s
             while now_s() < deadline_s and not self.interrupted.is_set():
                 try:
@@ -259,6 +261,8 @@ class Run:
             async with place.changing:
                 await _install_one(place, release, upgrade.ways[index])
             await asyncio.sleep(upgrade.gaps_s[index])
+            if self.spares_nodes:
+                await self._operator.until_serving(place.name, release.version)
 
     async def _storm(self):
         """Faults until cancelled; every fault that began comes to its end."""

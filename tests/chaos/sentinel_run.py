@@ -11,7 +11,6 @@ from functools import partial
 from random import Random
 
 from peerupgrade import Settings
-from peerupgrade.core.model.member import MembershipState
 from tests.chaos.faults import Faults
 from tests.chaos.jobs import recovery_s
 from tests.chaos.journal import now_s
@@ -45,6 +44,7 @@ class SentinelRun(Run):
     crash_points = ()
     counted = COUNTED
     all_kinds_within_s = 480.0
+    spares_nodes = True
 
     def __init__(self, directory, seed):
         super().__init__(directory, seed)
@@ -91,11 +91,6 @@ class _Place(WorkerPlace):
 
     def _urls(self):
         return {"store": self.servers.url}
-
-
-def _is_serving(place, snapshot):
-    member = snapshot.members.get(place.name)
-    return member is not None and member.membership is MembershipState.SERVING
 
 
 class _Faults(Faults):
@@ -188,8 +183,8 @@ class _Faults(Faults):
         leader = await self._until_job(self._places)
         place = self._place(fault, [p for p in self._places if not p.has_lease and p is not leader])
         async with place.changing:
-            with suppress(AssertionError):  # nobody waits for a member that has stopped in order
-                await self._operator.until(partial(_is_serving, place), _OVERDUE_S)
+            # The store would not wait for a member that has stopped in order.
+            await self._operator.until_serving(place.name, place.installed.version)
             self._note(fault, place.name)
             await place.kill()
             with self._outage(forgets=True):

@@ -15,11 +15,12 @@ OVER_S = 100.0
 class Record:
     """Three nodes with the job, of which `a` runs it with epoch 5 for the first ten seconds."""
 
-    def __init__(self, *, ticks=True):
+    def __init__(self, *, ticks=True, spares_nodes=False):
         self.lines = []
         for node in "abc":
             self.add(-1, "has job", node).add(-1, "operates", node)
-        self.add(0, "job wanted", lock_ttl_s=TTL_S, quarantine_s=QUARANTINE_S)
+        times = {"lock_ttl_s": TTL_S, "quarantine_s": QUARANTINE_S}
+        self.add(0, "job wanted", spares_nodes=spares_nodes, **times)
         self.add(OVER_S, "job over")
         if ticks:
             self.runs("a", 5, 0, 10)
@@ -149,6 +150,12 @@ def test_a_pause_may_last_as_long_as_its_faults_explain(name, is_late):
     happen(record)
     record.runs("b", 6, until_s + (0.5 if is_late else -0.5))
     record.reports(*["0.50 s more than faults and elections explain"] * is_late)
+
+
+def test_nodes_that_do_not_serve_explain_nothing_in_a_run_that_spares_some():
+    record = Record(spares_nodes=True)
+    nobody_serves(record)
+    record.runs("b", 6, 31).reports("no job ran for 21.00 s")
 
 
 def test_a_later_fault_does_not_explain_the_time_before_it():
