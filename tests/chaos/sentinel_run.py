@@ -137,12 +137,18 @@ class _Faults(Faults):
         await asyncio.sleep(fault.for_s)
 
     async def _split(self, fault, *, primary, master):
-        """Cut off one machine of the store with two nodes."""
+        """Cut off one machine of the store, a node with a lease and a node without one.
+
+        Two nodes without a lease remain, so one of them serves while the other is upgraded. Without
+        such a node, none could join the unverified store (R74).
+        """
         servers, began_s, old = self._servers, now_s(), self._servers.store
         async with AsyncExitStack() as stack:
             leader = await self._master(stack)
-            far = Random(fault.target).sample([p for p in self._places if p is not leader], 2)
-            far[0] = leader if master else far[0]
+            others = [place for place in self._places if place is not leader]
+            first = leader if master else self._place(fault, others)
+            unlike = [place for place in others if place.has_lease != first.has_lease]
+            far = [first, Random(fault.target).choice(unlike)]
             server = old if primary else next(s for s in servers.servers if s is not old)
             self._note(fault, " ".join(place.name for place in far))
             for place in far:

@@ -11,6 +11,7 @@ Commanded by lines of JSON:
 
 import asyncio
 import json
+import logging
 import os
 import random
 import signal
@@ -258,7 +259,17 @@ def show_tasks():
         task.print_stack(file=sys.stderr)
 
 
+class _LogFormat(logging.Formatter):
+    """Puts the time of the journals before each message."""
+
+    def format(self, record):
+        return f"{now_s():.3f} {super().format(record)}"
+
+
 async def main():
+    handler = logging.StreamHandler()
+    handler.setFormatter(_LogFormat())
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, show_tasks)
     given = json.loads(os.environ["WORKER_SETTINGS"])
     if given["machine"]:
