@@ -11,8 +11,6 @@ COUNTED = (
     "notes read",
     "acting version read",
 )
-# Few enough for a slow machine that does other work; two idle cores complete some eight a minute.
-_SECONDS_OF_AN_UPGRADE_AT_MOST = 60.0
 _ALL_POINTS_WITHIN_S = 1500.0
 
 
@@ -39,7 +37,7 @@ def gaps(verdict, run, seconds):
     """
     counts = verdict.counts
     found = [name for name in run.counted if not counts[name]]
-    if counts["upgrades completed"] < seconds / _SECONDS_OF_AN_UPGRADE_AT_MOST:
+    if counts["upgrades completed"] < seconds / run.upgrade_within_s:
         found.append(f"only {counts['upgrades completed']} upgrades completed")
     if seconds >= run.all_kinds_within_s:
         found += [name for name in run.kinds if not verdict.faults[name]]

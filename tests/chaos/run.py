@@ -66,6 +66,8 @@ class Run:
     crash_points = CRASH_POINTS
     counted = (*COUNTED, "values written", "values read")
     all_kinds_within_s = 120.0
+    # Enough for a slow machine that does other work; two idle cores complete some eight a minute.
+    upgrade_within_s = 60.0
     spares_nodes = False  # whether its faults and upgrades always leave a node that can serve
 
     def __init__(self, directory, seed, *, faults=True, anonymous=False):

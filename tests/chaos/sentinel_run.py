@@ -44,6 +44,7 @@ class SentinelRun(Run):
     crash_points = ()
     counted = COUNTED
     all_kinds_within_s = 480.0
+    upgrade_within_s = 150.0
     spares_nodes = True
 
     def __init__(self, directory, seed):
