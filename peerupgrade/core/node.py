@@ -272,6 +272,8 @@ class NodeCore:
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""
+        if known is not None and self.membership.process.jobs:
+            self.mastership.epoch_floor = known.lifted_epoch
         may_lead = not self.config.observes or may_elect_observer(view, self.config.installed)
         effects = self.mastership.set_eligible(now, self.membership.registered and may_lead, master)
         # That is known only of the server that the node found at its start.
@@ -284,7 +286,9 @@ class NodeCore:
             self.master.quarantine.notice(now, view.verification)
         if not (self.mastership.epoch or self.master.epoch):
             return effects
-        if self._is_fenced:
+        # A master that has got its first job since the election needs a higher epoch.
+        is_too_low = 0 < self.mastership.epoch <= self.mastership.epoch_floor  # mutant: R75 late
+        if self._is_fenced or is_too_low:
             effects += self.mastership.resign(now, self.lock.ttl_s / 3)
         if (successor := self._handover(now)) is not None and self.jobs.running is None:
             effects += self.mastership.make_way(now, successor)

@@ -98,7 +98,7 @@ _CHANGES = {
         ("R29 restarted", "or «has_restarted»"),
         ("R29 old version", "< tonumber(record.raised_revision)", "< 0"),
         ("R30 age", "age_ms > tonumber(known)"),
-        ("R75", "record.created_at_ms - EPOCHS_BEGIN_MS", "0"),
+        ("R75 age", "tonumber(known) >= lifted"),
         ("R30 gap", "known + NUMBER_GAP", "known"),
         ("R30 anonymous", "is_anonymous"),
         ("R35 list", "not continues(listed, known)"),

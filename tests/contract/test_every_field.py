@@ -202,7 +202,7 @@ async def taken_slots(stage, kind):
 async def new_master(stage, kind):
     await stage.ask_lock(ReleaseLock("m1"))
     await stage.ask_lock(AcquireLock("n1", HOUR_MS))
-    return [full(kind, token="n1", epoch_floor=stage.state.record.epoch + 5)]
+    return [full(kind, token="n1")]
 
 
 @example(r.Commit)

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS
 from peerupgrade.adapters.wire import record_changes
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, ReleaseLock
@@ -62,13 +61,12 @@ class TestClaim:
         await told(stage, Claim("m", "m1", 0), Refused, "not_held")
         await stage.ask_lock(AcquireLock("m1", HOUR_MS))
         await told(stage, Claim("n", "n1", 0), Refused, "not_held")
-        first = stage.state.record.created_at_ms - EPOCHS_BEGIN_MS
-        assert (await told(stage, Claim("m", "m1", 0), Claimed)).epoch == first + 1
-        assert (await told(stage, Claim("m", "m1", first + 5), Claimed)).epoch == first + 1
+        assert (await told(stage, Claim("m", "m1", 0), Claimed)).epoch == 1
+        assert (await told(stage, Claim("m", "m1", 5), Claimed)).epoch == 1
         await stage.ask_lock(ReleaseLock("m1"))
         await told(stage, Claim("m", "m1", 0), Refused, "not_held")
         await stage.ask_lock(AcquireLock("n1", HOUR_MS))
-        assert (await told(stage, Claim("n", "n1", first + 41), Claimed)).epoch == first + 42
+        assert (await told(stage, Claim("n", "n1", 41), Claimed)).epoch == 42
 
     @pytest.mark.asyncio
     async def test_waits_until_a_member_has_attached(self, stage):

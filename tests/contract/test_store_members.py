@@ -532,6 +532,15 @@ class TestAttach:
         assert stage.state.record.epoch > clock_ms() - HOUR_MS
 
     @pytest.mark.asyncio
+    async def test_lifted_epochs_follow_the_clock_too(self, stage):
+        await formed(stage)
+        old = replace(stage.state.record, created_at_ms=clock_ms() - HOUR_MS)
+        attaching = attach(stage, memory=replace(old, epoch=old.lifted_epoch + 1))
+        await stage.flush()
+        restored = (await stage.side.store.call(attaching)).view.record
+        assert restored.epoch > old.lifted_epoch + HOUR_MS / 2
+
+    @pytest.mark.asyncio
     async def test_replaces_a_cluster_that_has_not_formed(self, stage):
         await formed(stage)
         attaching = attach(stage)
@@ -617,8 +626,8 @@ class TestAttach:
         await stage.call(commit(stage, **acting(V2)))
         await stage.change_identity()
         await told(stage, attach(stage, memory=old), Attached)
-        await told(stage, attach(stage, memory=replace(old, epoch=old.epoch + 5000)), Attached)
-        assert (stage.state.record.acting, stage.state.record.epoch) == (V2, old.epoch + 5000)
+        await told(stage, attach(stage, memory=replace(old, epoch=5000)), Attached)
+        assert (stage.state.record.acting, stage.state.record.epoch) == (V2, 5000)
         await stage.change_identity()
         await told(stage, attach(stage, memory=old), Attached)
 

@@ -40,7 +40,6 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reverts import members_listing
 
 _NUMBER_GAP = 1000
-EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
 _CRASHES_MAX = 8
 ROUTINE_MAX = 500
 
@@ -492,11 +491,10 @@ class Transaction:
     def epoch_after(self, known: int, record: ClusterRecord, *, skips: bool) -> int:
         """Return the epoch that follows `known`, and with `skips` all that may be lost, too.
 
-        A cluster counts its epochs from the time of its creation. They grow no faster than the
-        clock, so a database that has seen those of an earlier cluster accepts them (R75).
+        Once a master with jobs has lifted the epochs (R75), the cluster's age counts from there.
         """
-        first = max(0, record.created_at_ms - EPOCHS_BEGIN_MS)  # mutant: R75
-        used = max(0, known - first)
+        first = record.lifted_epoch if known >= record.lifted_epoch else 0  # mutant: R75 age
+        used = known - first
         later = self.skip_forgotten_numbers(used, record) if skips else self.next_number(used)
         return first + later
 

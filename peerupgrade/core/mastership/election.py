@@ -125,6 +125,7 @@ class Mastership:
     token: str = ""
     deadline_s: float = 0.0
     epoch_known: int = 0  # the highest epoch that this node knows
+    epoch_floor: int = 0  # what this node's epoch must exceed for the sake of its jobs (R75)
     quorum_lost_since_s: float | None = None
     master_seen_s: float | None = None  # time of the last heartbeat of a master
     _yields_until_s: float = 0.0
@@ -350,7 +351,7 @@ class Mastership:
         if validity_s(self.ttl_s, now - self._started_s) < self.ttl_s / 2:
             return self._round_lost(now)
         self.phase, self.claim_round = ElectionPhase.CLAIMING, self._round
-        claim = Claim(self.node_id, self.token, self.epoch_known)
+        claim = Claim(self.node_id, self.token, max(self.epoch_known, self.epoch_floor))
         return [CallStore(Requester.MASTERSHIP, claim, self._round), *self._extend_when_due(now)]
 
     def _round_lost(self, now: float) -> list[Effect]:

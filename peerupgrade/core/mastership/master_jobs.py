@@ -43,6 +43,7 @@ class MasterJobs:
     running: RunMasterJobs | None = None
     account: JobRuns = field(default_factory=JobRuns)
     _is_cancelled: bool = False
+    _operates: bool = False
     _hesitates_until_s: float = inf
     _postponed: tuple[Resign | SetAway, ...] = ()
     _wakes_s: float = inf
@@ -90,15 +91,16 @@ class MasterJobs:
         return effects
 
     def report(self, now: float, membership: Membership) -> list[Effect]:
-        """Tell the store how the jobs fare, if that has changed."""
+        """Tell the store how the jobs fare, and whether this node could run them."""
         self.account.follow(now)
-        runs = tuple(self.account.runs.values())
-        if runs == membership.process.runs:
+        runs, operates = tuple(self.account.runs.values()), membership.operating is not None
+        if (runs, operates) == (membership.process.runs, self._operates):
             return []
-        membership.process = replace(membership.process, runs=runs)
-        if not membership.registered:
+        membership.process, self._operates = replace(membership.process, runs=runs), operates
+        if not membership.registered or membership.view is None:
             return []
-        membership.registration.renew = True  # mutant: R78 unverified
+        # An unverified store takes no reports, so the node must check in early.
+        membership.registration.renew |= not membership.view.verified  # mutant: R78 unverified
         return Follower(membership).request_next(now)
 
     def _cancel(self) -> list[Effect]:

@@ -25,6 +25,8 @@ from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
 
+EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
+
 
 class Setback(Struct, frozen=True):
     """Why and when the bake time last started over, and how often it has since the last raise."""
@@ -240,6 +242,15 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         first, a record that the store has lost sorts before every record written after the loss.
         """
         return max(self.verification, self.created_at_ms)
+
+    @property
+    def lifted_epoch(self) -> int:
+        """The number that the epoch of a master with jobs must exceed (R75).
+
+        It is the time of the cluster's creation. Epochs grow no faster than the clock, so a
+        database that has seen those of an earlier cluster accepts that master.
+        """
+        return max(0, self.created_at_ms - EPOCHS_BEGIN_MS)  # mutant: R75
 
     @property
     def may_have_lost_hooks(self) -> bool:

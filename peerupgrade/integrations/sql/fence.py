@@ -75,8 +75,8 @@ class Fence:
                 f"epoch {self.epoch} of cluster {self.cluster!r} may not change the database: a"
                 " newer master has begun to",
                 rule=Rule.FENCED,
-                hint="if the database comes from another cluster's dump, run"  # noqa: S608
-                f" `DELETE FROM {FENCE.name} WHERE cluster = '{self.cluster}'`;"
+                hint="if the database comes from another cluster's dump, or the store was"  # noqa: S608
+                f" wiped, run `DELETE FROM {FENCE.name} WHERE cluster = '{self.cluster}'`;"
                 " otherwise no action is needed",
             )
 

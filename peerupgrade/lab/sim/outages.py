@@ -13,11 +13,11 @@ from collections.abc import Callable
 from functools import partial
 from random import Random
 
-from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS
 from peerupgrade.core.membership.serving import serving_behaviour
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.inputs import ProcessSeen, SetAway, Stop
 from peerupgrade.core.model.member import ProcessReport
+from peerupgrade.core.model.record import EPOCHS_BEGIN_MS
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage

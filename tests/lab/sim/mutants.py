@@ -40,6 +40,8 @@ MUTANTS = [
     Mutant("R71 first", "a node that has just started offers dead peers", "evidence"),
     Mutant("R71 quarantine", "a shutdown is not announced to a restarted store", "False"),
     Mutant("R75", "epochs begin again in a new store", "0"),
+    Mutant("R75 late", "a job that is registered late gets a low epoch", "False"),
+    Mutant("R75 age", "a restored cluster stays below the one that replaced it", "0"),
     Mutant("R72 lost", "a job begins beside the master whose lock the store has lost", "0.0"),
     Mutant("R72 dead", "a dead member keeps all jobs from running", "inf"),
     Mutant("R72 at once", "a master begins a job that it gives up at once"),

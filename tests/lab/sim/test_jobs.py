@@ -7,6 +7,7 @@ from peerupgrade.core.mastership.successor import successor_for_jobs
 from peerupgrade.core.messages.broadcasts import LockReleased
 from peerupgrade.core.messages.inputs import BroadcastReceived, ProcessSeen, Resign
 from peerupgrade.core.model.member import JobState, ProcessReport
+from peerupgrade.core.model.record import EPOCHS_BEGIN_MS
 from peerupgrade.lab.sim.job_runner import JOB
 from tests.lab.sim.test_outages import Cluster
 from tests.support.values import replace
@@ -69,6 +70,23 @@ def test_the_role_finds_the_only_node_with_the_job_in_an_unverified_store():
     assert cluster.jobs.running == [cluster.first]
 
 
+def test_a_node_that_joins_an_unverified_store_gets_the_job_at_once():
+    cluster = Jobs("a")
+    cluster.crash("c")
+    cluster.restart_store()
+    cluster.run(10.0)
+    cluster.stop("a")
+    cluster.run(5.0)
+    cluster.boot("a")
+    cluster.feed(cluster.first, ProcessSeen(ProcessReport(jobs=(JOB,))))
+    while "a" not in cluster.serving:
+        cluster.run(0.1)
+    cluster.run(0.5)
+    assert cluster.seen.record.master == "a"
+    cluster.run(5.0)  # it measures the quarantine on its own clock
+    assert cluster.jobs.running == [cluster.first]
+
+
 @pytest.mark.parametrize("within_s", [0.01, 60.0])
 @pytest.mark.parametrize("is_verified", [True, False])
 def test_a_failing_job_moves_to_a_node_on_which_it_works(within_s, is_verified):
@@ -101,3 +119,20 @@ def test_a_failing_job_does_not_move_to_a_release_that_would_hide_it():
         b = replace(older, process=replace(older.process, runs=runs))
         seen = cluster.seen.updated(members={**cluster.seen.members, "b": b})
         assert successor_for_jobs(seen, seen.now_ms, ALL_ALIVE) == successor
+
+
+def test_only_a_master_with_a_job_lifts_the_epoch_and_then_the_clock_counts():
+    cluster = Cluster()
+    created = replace(cluster.store.state.record, created_at_ms=EPOCHS_BEGIN_MS + 10**6)
+    cluster.store.state.record, cluster.store.skew_ms = created, EPOCHS_BEGIN_MS
+    cluster.restart_store()
+    cluster.run(60.0)
+    assert cluster.seen.record.epoch < 10**6
+    master = cluster.machines[cluster.seen.record.master]
+    cluster.feed(master, ProcessSeen(ProcessReport(jobs=(JOB,))))
+    cluster.run(5.0)
+    assert cluster.jobs.running == [master]
+    assert master.node.jobs.running.epoch > 10**6
+    cluster.restart_store()
+    cluster.run(10.0)
+    assert cluster.seen.record.epoch > 10**6 + 60_000

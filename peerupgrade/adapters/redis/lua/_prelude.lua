@@ -95,11 +95,12 @@ local function skip_forgotten_numbers(known)
   return text(age_ms > tonumber(known) and age_ms or known + NUMBER_GAP)
 end
 
--- Returns the epoch that `advance` finds after `known`. A cluster counts its epochs from the time of its
--- creation, so that they are above those of any earlier cluster (R75).
+-- Returns the epoch that `advance` finds after `known`. A master with jobs lifts the epochs to the time of the
+-- cluster's creation (R75). The cluster's age then counts from there, or it would never reach them.
 local function epoch_after(known, advance)
-  local first = math.max(0, record.created_at_ms - EPOCHS_BEGIN_MS)
-  return first + advance(math.max(0, known - first))
+  local lifted = record.created_at_ms - EPOCHS_BEGIN_MS
+  local first = tonumber(known) >= lifted and math.max(0, lifted) or 0
+  return first + advance(known - first)
 end
 
 -- Returns the next epoch or incarnation. An anonymous store may have lost later ones without knowing it.

@@ -187,6 +187,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Mastership.timers, Mastership.deadline_s, Mastership.quorum_lost_since_s,
         Mastership.master_seen_s, Mastership._yields_until_s, Mastership._round,
         Mastership.claim_round, Mastership._names_none_until_s, Master.successor,
+        Mastership.epoch_floor,
         LockReleased.successor,
         Mastership._started_s, Mastership._votes, Mastership.members, Mastership._stays_until_s,
         Master.timers, Master.quarantine, Master.witness, StoreCopy.read_at_s,

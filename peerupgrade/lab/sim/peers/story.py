@@ -12,8 +12,9 @@ from collections.abc import Callable
 from functools import partial
 from random import Random
 
-from peerupgrade.adapters.memory_store.state import EPOCHS_BEGIN_MS, LockState
+from peerupgrade.adapters.memory_store.state import LockState
 from peerupgrade.core.messages import inputs
+from peerupgrade.core.model.record import EPOCHS_BEGIN_MS
 from peerupgrade.core.peers.peer import Peer
 from peerupgrade.core.rollout import commands
 from peerupgrade.lab.sim.checks.coverage import Coverage
