@@ -191,6 +191,32 @@ async def test_unlisted_sentinels_that_cannot_be_asked_are_named_and_stop_no_wri
     await until(lambda: sum("by that Sentinel can lose" in text for text in warnings(caplog)) == 2)
 
 
+async def test_a_sentinel_that_its_peers_cannot_reach_is_named(stack, tmp_path, caplog):
+    _, ports = await group(stack, tmp_path, find_server())
+    await run(at(ports[0]), "SENTINEL", "SET", "main", "quorum", 3, "down-after-milliseconds", 1000)
+    psutil.Process((await run(at(ports[2]), "INFO", "server"))["process_id"]).kill()
+
+    async def is_missed():
+        async with operator_client(at(ports[0])) as client:
+            return any(one["is_sdown"] for one in await client.sentinel_sentinels("main"))
+
+    await eventually(is_missed)
+    node = await stack.enter_async_context(made(url_of(ports[0])))
+    (finding,) = await about_sentinels(node)
+    assert f"their peers at 127.0.0.1:{ports[2]}." in finding.text
+    await until(lambda: f"{finding.text}; {finding.hint}" in warnings(caplog))
+    await run(at(ports[0]), *finding.hint.rpartition(": ")[2].split())
+    assert await about_sentinels(node) == []
+
+
+async def test_a_dead_primary_is_not_blamed_on_the_sentinels(stack, tmp_path):
+    port = await stack.enter_async_context(
+        topologies.sentinel(tmp_path / "s", find_server(), dead := free_port())
+    )
+    with pytest.raises(PeerUpgradeError, match=f"127.0.0.1:{dead} refused the connection, alth"):
+        await link_to(url_of(port)).connect()
+
+
 @pytest.mark.parametrize("stale_epoch", [0, 7], ids=["same epoch, alive", "higher epoch, down"])
 async def test_a_stale_sentinel_does_not_outvote_two_that_agree(stack, tmp_path, stale_epoch):
     binary = find_server()

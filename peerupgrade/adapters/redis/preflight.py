@@ -121,7 +121,7 @@ def _isolation(facts: ServerFacts, down_after_s: float) -> list[ServerProblem]:
     elif (silent_s := facts.lag_s + _LAG_ERROR_S) > down_after_s:
         text += f", for up to {silent_s} s ({_LAG} {facts.lag_s})"
         text += f", but the Sentinels replace it after {down_after_s:g} s"
-        hint = f"run on each Sentinel: SENTINEL SET SERVICE down-after-milliseconds {silent_s}000"
+        hint = f"set down-after-milliseconds to {silent_s}000 or more on each Sentinel"
     else:
         return []
     text += ". A failover then loses those writes, and two masters can run the same job"

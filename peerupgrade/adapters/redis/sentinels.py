@@ -117,7 +117,7 @@ class Sentinels:
         self._unlisted: dict[Address, list[Address]] = {}  # by the listed Sentinel that names them
         self._answering = set[StoreConnection]()
         self._questions: list[asyncio.Future[Any]] = []  # of this turn of the event loop
-        self._named_permissions = set[str]()
+        self._given_hints = set[str]()
         self.down_after_s = inf
 
     async def connect(self, timeout_s: float) -> StoreConnection:
@@ -136,7 +136,15 @@ class Sentinels:
                 f"cannot connect: the Sentinels of {url} are replacing {host_port(address)}",
                 hint="try again in a moment",
             )
-        connection = await dial(url, address, self._names, timeout_s)
+        try:
+            connection = await dial(url, address, self._names, timeout_s)
+        except ConnectionRefusedError as error:
+            raise UnavailableError(
+                f"cannot connect: {host_port(address)} refused the connection, although the"
+                f" Sentinels of {url} name it as the primary",
+                hint="wait for their failover, or start that server; if no failover comes, ask"
+                f" them: SENTINEL CKQUORUM {url.service}",
+            ) from error
         try:
             replication = await connection.ask("INFO", "replication")
         except BaseException:
@@ -149,7 +157,8 @@ class Sentinels:
         raise UnavailableError(
             f"cannot connect: {host_port(address)} is not a primary, although the Sentinels of"
             f" {url} say so",
-            hint="try again, because a failover is probably in progress",
+            hint="try again, because a failover is probably in progress; if this lasts, give"
+            " 'sentinel monitor' the address of the real primary",
         )
 
     async def find_primary(self, timeout_s: float) -> Address:
@@ -206,12 +215,12 @@ class Sentinels:
         self._answering.add(connection)
         try:
             lack = await self._subscribe(connection, lambda _: changed.set())
-            self._name_permission(lack)
+            self._warn_once(lack)
             while not connection.lost.done():
                 changed.clear()
                 self._learn(primary := await self._ask(connection))
-                others, refusal = await self._others(connection, primary)
-                self._name_permission(refusal)
+                others, flaw = await self._others(connection, primary)
+                self._warn_once(flaw)
                 self._unlisted[address] = others
                 self._follow_all(others, connection.timeout_s)  # mutant: unlisted Sentinel
                 with suppress(TimeoutError):
@@ -220,15 +229,15 @@ class Sentinels:
         finally:
             self._answering.discard(connection)
 
-    def _name_permission(self, lack: ConfigError | None) -> None:
-        if lack is not None and lack.hint not in self._named_permissions:
-            self._named_permissions.add(lack.hint)
-            _log.warning("%s", lack)
+    def _warn_once(self, flaw: ConfigError | None) -> None:
+        if flaw is not None and flaw.hint not in self._given_hints:
+            self._given_hints.add(flaw.hint)
+            _log.warning("%s", flaw)
 
     async def _others(
         self, connection: StoreConnection, primary: _Primary
     ) -> tuple[list[Address], ConfigError | None]:
-        """Ask a listed Sentinel for living ones that the URL lacks; also return what it refuses."""
+        """Ask a listed Sentinel for living ones that the URL lacks, and say which are missed."""
         url = self._url_of()
         if connection.address not in url.hosts or primary.sentinels <= len(url.hosts):
             return [], None
@@ -241,8 +250,16 @@ class Sentinels:
                 hint="list them all, or allow it on each Sentinel: ACL SETUSER NAME"
                 " '+sentinel|sentinels'",
             )
-        living = [(one["ip"], int(one["port"])) for one in others if "s_down" not in one["flags"]]
-        return [address for address in living if address not in url.hosts], None
+        flags = {(one["ip"], int(one["port"])): one["flags"] for one in others}
+        unlisted = sorted(address for address in flags if address not in url.hosts)
+        down = [address for address in unlisted if "s_down" in flags[address]]
+        flaw = ConfigError(
+            f"the Sentinels of {url} cannot reach their peers at {', '.join(map(host_port, down))}."
+            " A planned failover by such a peer loses writes, and too many stop all failovers",
+            hint="correct the announce-ip of those that run; if they are gone, run on one Sentinel"
+            f" after the other: SENTINEL RESET {url.service}",
+        )
+        return [address for address in unlisted if address not in down], flaw if down else None
 
     async def _subscribe(self, connection: StoreConnection, receive: Receive) -> ConfigError | None:
         """Subscribe to the failovers of a Sentinel; if it refuses, return what the user lacks."""
@@ -296,9 +313,9 @@ class Sentinels:
         async def examine(address: Address) -> None:
             try:
                 async with aclosing(await self._open(address, timeout_s)) as connection:
-                    others, refusal = await self._others(connection, await self._ask(connection))
+                    others, flaw = await self._others(connection, await self._ask(connection))
                     unlisted.update(others)
-                    flaws.extend((refusal, await self._subscribe(connection, lambda _: None)))
+                    flaws.extend((flaw, await self._subscribe(connection, lambda _: None)))
             except CONNECTION_ERRORS as error:
                 flaws.append(self._unusable(address, error))
 
