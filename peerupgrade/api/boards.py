@@ -16,7 +16,6 @@ from typing import Any, TypeVar
 from msgspec.structs import asdict, replace
 
 from peerupgrade.api.concerns import (
-    failures_of,
     make_headline,
     shown_concerns,
     shown_headline,
@@ -140,7 +139,12 @@ class _Latest:
             why=_timeless(why),
             headline=replace(
                 make_headline(
-                    why.blockers, upgrade.rollout, members, report.now_ms, failures_of(upgrade)
+                    why.blockers,
+                    upgrade.rollout,
+                    members,
+                    report.now_ms,
+                    upgrade.failed_starts,
+                    failed_jobs=upgrade.failed_jobs,
                 ),
                 shown_text=shown_headline(why.blockers, upgrade, members).text,
                 stopped=stopped_by(upgrade) is not None,

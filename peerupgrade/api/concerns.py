@@ -83,12 +83,14 @@ def make_headline(
     rollout: Rollout | None,
     members: Iterable[Member] | None = None,
     now_ms: int | None = None,
-    failures: Sequence[str] = (),
+    failed_starts: Sequence[str] = (),
+    *,
+    failed_jobs: Sequence[str] = (),
 ) -> Headline:
     """Summarize the cluster in one line that says whether an operator must act.
 
     `blockers` is None if they are not known. `rollout` is the rollout in progress, if any. If there
-    is neither a blocker nor a rollout to report, the line names the `failures` and those
+    is neither a blocker nor a rollout to report, the line names the `failed_starts` and those
     `members` that are not serving. `members` is None if they are not known.
     """
     if blockers is None:
@@ -98,18 +100,17 @@ def make_headline(
         more = sum(len(concern.subjects) or 1 for concern in concerns[1:] if concern.urgent)
         also = f"; and {more} more" if more else ""
         return Headline(state="urgent", text=f"Action needed: {concerns[0].evidence}{also}")
+    if failed_jobs:  # a routine wait, such as a bake time, must not hide them
+        return Headline(
+            state="urgent", text=f"Action needed: {'; '.join(failed_jobs[:VARIANTS_MAX])}"
+        )
     phrases = [concern.evidence for concern in concerns[:1]]
     if rollout is not None and rollout.done is not None:
         verb = "is" if rollout.done == 1 else "are"
         phrases.insert(0, f"{rollout.done} of {rollout.total} nodes {verb} done")
     if phrases:
         return Headline(state="busy", text=f"In progress: {'; '.join(phrases)}")
-    return _headline_of_members(members, now_ms, failures)
-
-
-def failures_of(upgrade: Upgrade) -> tuple[str, ...]:
-    """Return a clause for each failure that needs an operator, although it blocks no upgrade."""
-    return (*upgrade.failed_starts, *upgrade.failed_jobs)
+    return _headline_of_members(members, now_ms, failed_starts)
 
 
 def shown_headline(
@@ -124,7 +125,14 @@ def shown_headline(
     With `brief`, it leaves out the evidence, for screens that list the blockers below it.
     """
     rollout = upgrade.rollout
-    headline = make_headline(blockers, rollout, members, upgrade.now_ms, failures_of(upgrade))
+    headline = make_headline(
+        blockers,
+        rollout,
+        members,
+        upgrade.now_ms,
+        upgrade.failed_starts,
+        failed_jobs=upgrade.failed_jobs,
+    )
     is_busy = headline.state == "busy"
     if is_busy and rollout is not None and rollout.phase is RolloutPhase.ABORTED:
         return replace(headline, text="Stopping: the rollout was aborted")
@@ -132,7 +140,9 @@ def shown_headline(
         text = f"Stopped: the rollout to {ended.version} was {ended.outcome}"
         return replace(headline, text=text)
     concerns = shown_concerns(blockers or ())
-    return replace(headline, text=_brief(concerns, rollout)) if brief and concerns else headline
+    if brief and concerns and (concerns[0].urgent or not upgrade.failed_jobs):
+        return replace(headline, text=_brief(concerns, rollout))
+    return headline
 
 
 def shown_code(code: str) -> str:
@@ -163,15 +173,15 @@ def _brief(concerns: Sequence[Concern], rollout: Rollout | None) -> str:
 
 
 def _headline_of_members(
-    members: Iterable[Member] | None, now_ms: int | None, failures: Sequence[str]
+    members: Iterable[Member] | None, now_ms: int | None, failed_starts: Sequence[str]
 ) -> Headline:
     """Build the one-line summary of a cluster in which nothing blocks an upgrade.
 
-    The summary names failed starts and jobs, and members that are not serving.
+    The summary names nodes that have failed to start, and members that are not serving.
     """
     registered = [member for member in members or () if member.registered is not False]
     down = [member for member in registered if member.state not in _UP]
-    if not (down or failures):
+    if not (down or failed_starts):
         if members is not None and not registered:  # that is normal for a service scaled to zero
             return Headline(state="unknown", text="The cluster has no members")
         return Headline(state="well", text="All is well")
@@ -180,8 +190,8 @@ def _headline_of_members(
     for member in lasting or down:
         by_state.setdefault(member.state, []).append(member.name)
     states = (_state_text(state, names) for state, names in by_state.items())
-    text = "; ".join((*failures[:VARIANTS_MAX], *states))
-    if lasting or failures:
+    text = "; ".join((*failed_starts[:VARIANTS_MAX], *states))
+    if lasting or failed_starts:
         return Headline(state="urgent", text=f"Action needed: {text}")
     return Headline(state="busy", text=f"In progress: {text}")
 

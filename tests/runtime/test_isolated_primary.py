@@ -76,7 +76,8 @@ async def test_doctor_and_the_log_warn_of_sentinels_that_do_not_wait_for_the_lag
     async with made(f"redis+sentinel://:{PASSWORD}@127.0.0.1:{port}/main") as node:
         (finding,) = [one for one in await node.operations.doctor() if LAG in one.text]
         await until(lambda: any(finding.text in text for text in warnings(caplog)))
-        await run(sentinel, *finding.hint.partition(": ")[2].replace("SERVICE", "main").split())
+        _, setting, _, value, *_ = finding.hint.split()
+        await run(sentinel, "SENTINEL", "SET", "main", setting, value)
         assert not [one for one in await node.operations.doctor() if LAG in one.text]
 
 

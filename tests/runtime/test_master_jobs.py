@@ -193,6 +193,19 @@ async def test_an_operator_sees_a_failing_job_without_its_secrets(cluster):
     )
 
 
+@pytest.mark.parametrize(
+    ("failing", "headline"),
+    [("y", "Action needed: the master job 'y' keeps failing on new"), ("", "In progress")],
+)
+async def test_an_upgrade_hides_no_failing_job_but_may_remove_one(cluster, failing, headline):
+    await cluster.start("old", "1.0", with_jobs(set(), "x"), **USUAL)
+    node = await cluster.start("new", "2.0", with_jobs(set(), "y", failing=failing), **USUAL)
+    await cluster.advance(seconds=10)
+    upgrade = upgrade_response(await node.operations.report(), None)
+    assert upgrade.blockers
+    assert shown_headline(upgrade.blockers, upgrade, brief=True).text.startswith(headline)
+
+
 async def test_an_operator_sees_the_job_of_a_second_program(cluster):
     await cluster.start("mail", "1.0", with_jobs(set(), "x"), **USUAL)
     node = await cluster.start("shop", "1.0", with_jobs(set(), "y"), **USUAL)

@@ -18,7 +18,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 class Absence(StrEnum):
     """Why no node is known to run a job."""
 
-    WAITING = "waiting"  # it should begin by itself
+    WAITING = "waiting"  # it should begin by itself, or vanish with its release
     STOPPED = "stopped"  # it needs an operator
     UNKNOWN = "unknown"
 
@@ -80,9 +80,12 @@ def _status(
         return JobStatus(name, state, note=note, remedy=remedy)
     remedy = ""
     if run.state is JobState.FAILING:
-        remedy = f"remove the cause, which the log of {master.id} shows; the job is tried again"
-        others = [one.id for one in holders if one is not master and _run_on(one, name)]
-        remedy += f" there, and has failed on {names_in_prose(others)} before" if others else ""
+        remedy = f"remove the cause, which the log of {master.id} shows"
+        if others := [one.id for one in holders if one is not master and _run_on(one, name)]:
+            remedy += (
+                f"; the job has failed on {names_in_prose(others)} before, and is tried there again"
+                f" later, or at once if you restart {master.id}"
+            )
     return JobStatus(name, run.state, master.id, run.since_ms, run.error, remedy)
 
 
@@ -101,10 +104,9 @@ def _absence(
     lacks_it = master is not None and name not in master.process.jobs
     if master is not None and lacks_it and not any(outranks(one, master) for one in able):
         note = f"it is registered on {names}, but the master {master.id} has other jobs"
-        remedy = (
-            "register all jobs in one program, or give each program a cluster of its own;"
-            " if a release has removed the job, finish the upgrade"
-        )
+        remedy = "register all jobs in one program, or give each program a cluster of its own"
+        if all(one.installed < master.installed for one in able):
+            return Absence.WAITING, note, f"finish the upgrade if that removes the job, or {remedy}"
         return Absence.STOPPED, note, remedy
     note = "it waits for an election, a cancelled job, a hook, or a store that has restarted"
     remedy = "wait a few seconds; if it lasts, read the master's log, and run: peerupgrade doctor"

@@ -67,7 +67,7 @@ def _check(loop: asyncio.AbstractEventLoop, thread: int) -> None:
     stack = traceback.format_stack(sys._current_frames().get(thread))  # noqa: SLF001
     _log.warning(
         "something blocks the event loop, so this node does not respond: use asynchronous calls or"
-        " asyncio.to_thread. It is here:\n%s",
+        " asyncio.to_thread; in a master job, see `peerupgrade guide peers`. It is here:\n%s",
         "".join(stack),
     )
     while not response.acquire(timeout=_BLOCKED_S) and not loop.is_closed():
