@@ -79,6 +79,7 @@ from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import Job
 from peerupgrade.core.model.record import ClusterRecord, is_newer
+from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.ahead import commit_after, raise_ahead
@@ -446,11 +447,14 @@ class Master:
             return self._call(self._commit(snapshot, decision, now_ms))
         return self._without_commit(now, snapshot, liveness)
 
-    def is_about_to_hand_over(self, now: float) -> bool:
-        """True if this master will give up its role once it has made the decisions that are due."""
+    def may_hand_over_soon(self, now: float) -> bool:
+        """True if this master may give up its role as soon as it has made its due decisions."""
         snapshot, now_ms = self.snapshot, self.known.now_ms(now)
         if snapshot is None or snapshot.record is None:
             return False
+        own = snapshot.members.get(snapshot.record.master)
+        if own is None or not runnable_jobs(own):  # mutant: R72 first
+            return True  # another member may be the first to report that it could run the jobs
         able = members_with_hooks(snapshot, hooks) if (hooks := due_hooks(snapshot)) else ()
         liveness = judge(snapshot, self.witness.evidence(now, now_ms), self.attendance.called_ms)
         return (

@@ -125,7 +125,7 @@ def _may_begin_at_s(master: Master | None, mastership: Mastership) -> float:
 
 
 def _is_leaving(now: float, master: Master, mastership: Mastership) -> bool:
-    return mastership.may_make_way(now) and master.is_about_to_hand_over(now)
+    return mastership.may_make_way(now) and master.may_hand_over_soon(now)
 
 
 def _must_end_at_s(membership: Membership, mastership: Mastership) -> float:

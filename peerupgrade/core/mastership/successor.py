@@ -4,8 +4,10 @@ Theory of operation: members are ranked by the number of their jobs, and then by
 role moves to a higher rank, so two nodes with different jobs do not pass it back and forth.
 
 It also moves away from a master whose job is failing (R78), but only to a member with the same
-jobs, so that no other job stops for it. That member must not have failed in the same incident,
-which is a chain of failures on one node after the other. So the role visits each node at most once.
+jobs, so that no other job stops for it. That member must not have failed in the same round, which
+is a chain of failures on one node after the other. So the role visits each node once, and then
+stays. The cause may end on every node but the last, so that one begins another round after five
+minutes. That wait doubles each time.
 
 An upgrade comes first: the role does not move to a member that would have to give it up for a hook
 or a rollout.
@@ -15,7 +17,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
-from math import inf
 from typing import TypeAlias
 
 from peerupgrade.core.data.progress import due_hooks, members_with_hooks
@@ -29,14 +30,15 @@ from peerupgrade.core.rollout.order import next_members
 
 _Offer: TypeAlias = tuple[int, Version, tuple[str, ...]]  # a rank, followed by the jobs
 
-_GAP_MS = 30_000  # a job that has not failed for this long ends an incident
+_GAP_MS = 30_000  # a job that has not failed for this long ends a round
+_ROUND_MS, _ROUND_MS_MAX = 300_000, 3_600_000
 
 
 def successor_for_jobs(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> str:
     """Return the member to which the master should hand its role; "" if it should keep it."""
     if not is_formed(snapshot) or not groups.grouped(snapshot, _offer):
         return ""
-    better = list(_better_members(snapshot, snapshot.members.get(snapshot.record.master)))
+    better = list(_better_members(snapshot, snapshot.members.get(snapshot.record.master), now_ms))
     if not better:
         return ""
     going_down = {member.id for member in next_members(snapshot, now_ms, liveness)}
@@ -61,7 +63,9 @@ def _is_above(offer: _Offer, own: _Offer | None) -> bool:
     return own is None or (offer > own and offer[2] != own[2])
 
 
-def _better_members(snapshot: Snapshot, master: Member | None) -> Iterator[AbstractSet[str]]:
+def _better_members(
+    snapshot: Snapshot, master: Member | None, now_ms: int
+) -> Iterator[AbstractSet[str]]:
     """Yield the groups of members that would be a better master, the best group first."""
     offers = groups.grouped(snapshot, _offer)
     own = _offer(master) if master is not None else None
@@ -71,27 +75,29 @@ def _better_members(snapshot: Snapshot, master: Member | None) -> Iterator[Abstr
 
     yield from (offers[offer] for offer in sorted(above(own), reverse=True))
     failing = [run for run in _failures(master) if not run.until_ms] if master else []
-    if own is None or not failing:  # mutant: R78
+    if master is None or own is None or not failing:  # mutant: R78
         return
-    untried = groups.names_where(snapshot, _reports_runs) - _tried(snapshot, failing)
+    tried = _tried(snapshot, min(run.since_ms for run in failing), now_ms)
+    untried = groups.names_where(snapshot, _reports_runs) - tried - {master.id}
     for offer in sorted(offers, reverse=True):
         # Such a member has the same jobs, and would not pass the role on to another program.
         if above(offer) == above(own):  # mutant: R78 other
             yield offers[offer] & untried
 
 
-def _tried(snapshot: Snapshot, failing: list[JobRun]) -> set[str]:
-    """Return the members that have failed in the incident of the master's `failing` jobs."""
+def _tried(snapshot: Snapshot, since_ms: int, now_ms: int) -> set[str]:
+    """Return who else has failed in the round that has reached the master at `since_ms`."""
     members = groups.members_where(snapshot, _has_failed)
-    runs = [
-        (run.until_ms or inf, run.since_ms, one.id) for one in members for run in _failures(one)
-    ]
-    began_ms, tried = min(run.since_ms for run in failing), set()
-    for until_ms, since_ms, name in sorted(runs, reverse=True):
+    runs = [(run.until_ms, run.since_ms, one.id) for one in members for run in _failures(one)]
+    began_ms, wait_ms, tried = since_ms, _ROUND_MS, set()
+    for until_ms, first_ms, name in sorted(runs, reverse=True):
         if until_ms + _GAP_MS > began_ms:  # mutant: R78 earlier
-            began_ms = min(began_ms, since_ms)  # mutant: R78 circle
             tried.add(name)
-    return tried
+            if until_ms - first_ms < _ROUND_MS:  # mutant: R78 round
+                began_ms = min(began_ms, first_ms)  # mutant: R78 circle
+            else:  # that member has ended the previous round
+                wait_ms = min(2 * (until_ms - first_ms), _ROUND_MS_MAX)  # mutant: R78 doubles
+    return tried if now_ms < since_ms + wait_ms else set()  # mutant: R78 stuck
 
 
 def _failures(member: Member) -> list[JobRun]:

@@ -103,11 +103,29 @@ def test_a_failing_job_moves_to_a_node_on_which_it_works(within_s, is_verified):
 @pytest.mark.parametrize("within_s", [0.01, 60.0])
 def test_a_job_that_fails_everywhere_visits_each_node_once_in_each_incident(within_s):
     cluster = Jobs()
-    for incidents in (1, 2):
-        cluster.fail(*cluster.machines.values(), within_s=within_s, for_s=900.0)
-        assert (cluster.jobs.starts, cluster.state) == (2 * incidents, JobState.FAILING)
+    for _ in range(2):
+        cluster.jobs.starts = 0
+        cluster.fail(*cluster.machines.values(), within_s=within_s, for_s=40.0 + 9 * within_s)
+        assert (cluster.jobs.starts, cluster.state) == (2, JobState.FAILING)
         cluster.fail(for_s=240.0)
-        assert (cluster.jobs.starts, cluster.state) == (2 * incidents, JobState.RUNNING)
+        assert cluster.state is JobState.RUNNING
+
+
+def test_a_job_that_fails_for_good_is_tried_elsewhere_less_and_less_often():
+    cluster = Jobs()
+    for rounds, for_s in enumerate((200.0, 600.0, 1200.0), start=1):
+        cluster.fail(*cluster.machines.values(), for_s=for_s)
+        assert cluster.jobs.starts == 2 * rounds
+
+
+@pytest.mark.parametrize("healed", range(2))
+def test_a_job_leaves_the_last_node_on_which_it_fails(healed):
+    cluster = Jobs()
+    cluster.fail(*cluster.machines.values(), for_s=30.0)
+    machines = set(cluster.machines.values())
+    works = sorted(machines - set(cluster.jobs.running), key=lambda one: one.name)[healed]
+    cluster.fail(*machines - {works}, for_s=320.0)
+    assert cluster.jobs.running == [works]
 
 
 def test_a_failing_job_does_not_move_to_a_release_that_would_hide_it():

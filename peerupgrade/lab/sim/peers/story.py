@@ -66,6 +66,8 @@ class PeerStory:
         episodes += [self._no_gossip, self._partition, self._freeze, self._maintenance]
         episodes += [self._failures, self._new_store if world.config.bake_s else self._rollout]
         self._heal()
+        if world.jobs.starts > 1:
+            raise ViolationError("S61: a new cluster begins the job, and gives it up at once")
         for episode in (*rng.choices(episodes, k=_EPISODES), self._storm):
             victim = rng.choice((*world.jobs.running, rng.choice(self._machines)))
             self._bystanders = [other for other in self._machines if other is not victim]
