@@ -136,8 +136,12 @@ async def test_a_node_that_starts_without_the_store_waits(agents, store):
     assert [one["code"] for one in why["blockers"]] == ["store_unreachable"]
     assert "c" not in await agents.members("a")  # it has no right to be there before admission
     await store.start()
-    found = await agents.until("a", ("b", "alive"), ("c", "alive"))
-    assert found["c"]["registered"] is True
+    await agents.until("a", ("b", "alive"), ("c", "alive"))
+
+    async def is_registered():  # gossip may tell of it before the store's broadcast does
+        return (await agents.members("a"))["c"]["registered"]
+
+    await eventually(is_registered)
 
 
 async def test_gossip_without_the_keyring_is_refused_and_counted(agents, capsys):
