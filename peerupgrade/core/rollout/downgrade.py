@@ -55,6 +55,7 @@ class StartDowngrade(Struct, frozen=True):
     reason: str = ""
     strategy: Strategy = ONE_BY_ONE
     skip: tuple[str, ...] = ()
+    now: bool = False
 
 
 def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade | SetRollout:

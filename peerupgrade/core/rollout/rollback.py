@@ -53,6 +53,17 @@ def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
     return replace(rollout, last_good=max(good, default=record.acting))
 
 
+def rollback_target(snapshot: FormedSnapshot) -> Version | None:
+    """Return the release to which `peerupgrade rollback` leads by default; None if none is known."""
+    record = snapshot.record
+    if record.rollout is not None:
+        return good_release(record, with_last_good(snapshot, record.rollout))
+    if any(member.installed > record.acting for member in snapshot.members.values()):
+        last = record.rollout_end
+        return max(record.acting, last and last.last_good or record.acting)
+    return None
+
+
 def roll_back_all(snapshot: FormedSnapshot, rollout: Rollout, *, now: bool = False) -> Rollout:
     """Turn a rollout into the return of every member to the last good release.
 

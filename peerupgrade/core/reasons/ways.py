@@ -1,0 +1,185 @@
+"""The ways on from a blocker or a refusal, as values, and their words.
+
+Theory of operation: a remedy is a tuple of ways, the best first. A way is a command with its
+arguments, or an act outside of peerupgrade, such as starting a node. The printed words, their
+plural, the buttons of the live page and the simulator's operator all come from these values, so
+what is printed is what has been tried. A reason lists every way that may help, and
+`core/rollout/offers.py` drops the commands that would be refused now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from peerupgrade.core.model.names import NAMES_MAX, names_in_prose, sort_naturally
+from peerupgrade.errors import RefusedError
+
+A_WORKING_RELEASE = "VERSION"  # an argument that only the operator can supply
+
+
+class Act(StrEnum):
+    """What an operator does. The value of a command is its name on the command line."""
+
+    WAIT = "wait"
+    LOOK = "look"  # changes nothing
+    START = "start"  # a node, which is stopped first if it runs
+    INSTALL = "install"  # the release in `arguments`, by hand, and start the node with it
+    FIX = "fix"  # the cause that the evidence names, if that is not the release itself
+
+    RETRY = "upgrade retry"
+    SKIP = "upgrade skip"
+    RESUME = "upgrade resume"
+    PAUSE = "upgrade pause"
+    ABORT = "upgrade abort"
+    CHANGE = "upgrade change"
+    ROLL_OUT = "upgrade start"
+    ROLLBACK = "rollback"
+    RESTART = "restart"
+    HOLD = "hold"
+    RELEASE = "release"
+    END_BAKE = "bake end"
+    UNFREEZE = "freeze remove"
+    EXCLUDE = "exclude"
+    RETURN_SLOT = "slot return"
+    RESIGN = "master resign"
+    RETRY_DATA = "data retry"
+    RESUME_DATA = "data resume"
+    SKIP_MIGRATION = "data skip-migration"
+
+
+class If(StrEnum):
+    """A condition of a way that only the operator can check."""
+
+    ALWAYS = ""
+    LASTS = "if it lasts"
+    GONE = "if {nodes} {is} gone for good"
+    STOPPED = "if {nodes} {is} gone for good, and no program there is still serving"
+    TRUSTED = "if the release is not at fault"
+    FINISHED = "once the owner of the slot has finished"
+
+
+class Way(Struct, frozen=True, omit_defaults=True, gc=False):
+    """One thing that an operator can do.
+
+    Attributes:
+        act: The name of a command, or else `wait`, `look`, `start`, `install` or `fix`.
+        nodes: The nodes that it concerns.
+        arguments: The other arguments of a command, quoted for a shell; or the release to install.
+        words: How an act that is no command is printed. `{nodes}` stands for the nodes.
+        condition: What the operator must check first.
+        purpose: What it achieves, such as "to give up".
+        then: What must follow it.
+    """
+
+    act: str
+    nodes: tuple[str, ...] = ()
+    arguments: tuple[str, ...] = ()
+    words: str = ""
+    condition: str = ""
+    purpose: str = ""
+    then: tuple[Way, ...] = ()
+
+    def only(self, condition: If) -> Way:
+        """Return this way under a condition."""
+        return replace(self, condition=condition)
+
+    def to(self, purpose: str) -> Way:
+        """Return this way with its purpose, such as "give up"."""
+        return replace(self, purpose=f"to {purpose}")
+
+    def before(self, *following: Way) -> Way:
+        """Return this way, followed by others."""
+        return replace(self, then=(*self.then, *following))
+
+    def on(self, nodes: tuple[str, ...], instead_of: str) -> Way:
+        """Return this way for other nodes, as far as it concerns the node `instead_of`."""
+        own = nodes if self.nodes == (instead_of,) else self.nodes
+        return replace(self, nodes=own, then=tuple(way.on(nodes, instead_of) for way in self.then))
+
+
+Ways = tuple[Way, ...]
+
+
+def wait(words: str = "wait", *nodes: str) -> Way:
+    """Return the advice to wait."""
+    return Way(Act.WAIT, nodes, words=words)
+
+
+def look(words: str, *nodes: str) -> Way:
+    """Return the advice to find something out."""
+    return Way(Act.LOOK, nodes, words=words)
+
+
+def fix(words: str, *nodes: str) -> Way:
+    """Return the advice to remove a cause outside of peerupgrade."""
+    return Way(Act.FIX, nodes, words=words)
+
+
+def start(*nodes: str, words: str = "start {nodes} again") -> Way:
+    """Return the advice to start nodes."""
+    return Way(Act.START, nodes, words=words)
+
+
+def install(version: object, *nodes: str, words: str = "") -> Way:
+    """Return the advice to install a release by hand."""
+    return Way(Act.INSTALL, nodes, (str(version),), words or f"install {version} on {{nodes}}")
+
+
+def run(act: Act, *arguments: object, node: str = "") -> Way:
+    """Return the advice to run a command."""
+    return Way(act, (node,) if node else (), tuple(map(str, arguments)))
+
+
+def exclude(node: str) -> Way:
+    """Return the advice to exclude a node that may be gone for good."""
+    return run(Act.EXCLUDE, "--confirm-stopped", "--reason", "gone", node=node).only(If.GONE)
+
+
+NO_ACTION = wait("no action needed")
+ASK_WHY = look("peerupgrade why shows what the cluster waits for")
+ROLL_BACK = run(Act.ROLLBACK).to("go back")  # its version is added when it is offered
+ROLL_OUT_FIX = run(Act.ROLL_OUT, A_WORKING_RELEASE).to("roll out a release that works")
+_TAKE_SEVERAL = (Act.RETRY, Act.SKIP)
+
+
+def in_words(ways: Iterable[Way]) -> str:
+    """Return a remedy as text."""
+    text = ""
+    for way in ways:
+        words = _words(way)
+        if text and way.condition == If.LASTS:
+            text += "; "
+        elif text:
+            text += "; or: " if words.startswith("peerupgrade ") else "; or "
+        text += words
+    return text
+
+
+def _words(way: Way) -> str:
+    names = sort_naturally(way.nodes)
+    text = way.words
+    if not text:
+        named = names if way.act in _TAKE_SEVERAL and len(names) <= NAMES_MAX else names[:1]
+        text = " ".join(("peerupgrade", way.act, *named, *way.arguments))
+        if others := names[len(named) :]:
+            text += f", and likewise for {names_in_prose(others)}"
+    if lead := ", ".join(filter(None, (way.condition, way.purpose))):
+        text = f"{lead}: {text}"
+    if names:
+        text = text.replace("{nodes}", names_in_prose(names))
+        text = text.replace("{is}", "is" if len(names) == 1 else "are")
+    for following in map(_words, way.then):
+        text += f", then{':' if following.startswith('peerupgrade ') else ''} {following}"
+    return text
+
+
+class Refusal(RefusedError):  # noqa: N818 - callers know it as `RefusedError`
+    """A refusal whose hint is made of ways on."""
+
+    def __init__(self, message: str, rule: str, *ways: Way) -> None:
+        super().__init__(message, rule=rule, hint=in_words(ways))
+        self.ways = ways

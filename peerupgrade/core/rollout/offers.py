@@ -1,0 +1,95 @@
+"""Keeps advice to the commands that would be accepted now.
+
+Theory of operation: each advised command is put to the very rule that decides about it when an
+operator gives it, so advice and refusals cannot disagree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cache
+
+from msgspec.structs import replace
+
+from peerupgrade.core.calendar.windows import ALWAYS
+from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.model.rollout_options import Changes
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.raising.freezes import RemoveFreeze
+from peerupgrade.core.reasons.ways import A_WORKING_RELEASE, ASK_WHY, Act, Refusal, Way, Ways
+from peerupgrade.core.rollout import commands
+from peerupgrade.core.rollout.bake_end import EndBake
+from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.rollback import rollback_target
+from peerupgrade.errors import RefusedError, UnknownMemberError
+
+_CHANGES: dict[str, Changes] = {
+    "--canary": {"canary": 0},
+    "--bake": {"bake_ms": 0},
+    "--soak": {"soak_ms": 0},
+    "--probation": {"probation_ms": 0},
+    "--not-before": {"not_before": ""},
+    "--window": {"windows": (ALWAYS,)},
+}
+
+
+def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | None:
+    """Return the command that a way for one node stands for; None if other rules decide on it."""
+    node, now = "".join(way.nodes), "--now" in way.arguments
+    first = "".join(way.arguments[:1])
+    match way.act:
+        case Act.ROLLBACK | Act.ROLL_OUT:
+            version = format_version(scheme, first) if first != A_WORKING_RELEASE else None
+            if version is None or way.act == Act.ROLL_OUT:
+                return version and commands.StartRollout(version, by)
+            return StartDowngrade(version, by, now=now)
+        case Act.CHANGE if first == "--budget":
+            return commands.ChangeRollout({"budget": int(way.arguments[1])}, by)
+        case Act.CHANGE:
+            changes = (_CHANGES[option].items() for option in way.arguments[::2])
+            return commands.ChangeRollout(dict(item for one in changes for item in one), by)
+    return {
+        Act.RETRY: commands.RetryNode(node, by),
+        Act.SKIP: commands.SkipNode(node, by, now=now),
+        Act.RESUME: commands.ResumeRollout(by),
+        Act.PAUSE: commands.PauseRollout(by, "errors"),
+        Act.ABORT: commands.AbortRollout(by, now=now),
+        Act.RESTART: commands.StartTask("restart", by),
+        Act.END_BAKE: EndBake(by),
+        Act.UNFREEZE: RemoveFreeze(first.strip("'"), by),
+    }.get(way.act)
+
+
+class Offers:
+    """Decides which ways may be offered in one state of the cluster."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot = snapshot
+        self._offered = cache(self._offer)  # many blockers name the same way
+
+    def of(self, ways: Iterable[Way]) -> Ways:
+        """Return the ways that are open now, with the version of a rollback named."""
+        return tuple(dict.fromkeys(filter(None, map(self._offered, ways))))
+
+    def _offer(self, way: Way) -> Way | None:
+        snapshot = self._snapshot
+        if not is_formed(snapshot):
+            return way
+        if way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments):
+            target = rollback_target(snapshot)
+            if target is None:
+                return None
+            way = replace(way, arguments=(str(target), *way.arguments))
+        command = command_of(way, snapshot.record.scheme, "")
+        if command is None:
+            is_open = way.act != Act.ROLL_OUT or snapshot.record.rollout is None
+            return way if is_open else None
+        try:
+            commands.apply_command(snapshot, command)
+        except (RefusedError, UnknownMemberError):
+            return None  # mutant: R79
+        return way
+
+    def refusal(self, refused: Refusal) -> Refusal:
+        """Return a refusal without the commands that would be refused, too."""
+        return Refusal(refused.message, refused.rule, *self.of(refused.ways) or (ASK_WHY,))
