@@ -13,7 +13,7 @@ from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import EndedRollout, Rollout, Upgrade
 from peerupgrade.core.explain.notifications import VARIANTS_MAX
-from peerupgrade.core.explain.several_nodes import grouping_key, shared_evidence, shared_remedy
+from peerupgrade.core.explain.several_nodes import grouping_key, shared_words
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome, RolloutPhase
 from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
@@ -37,7 +37,7 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     variants = Counter[object]()
     for blocker in blockers:
         kind = (blocker.code, blocker.in_progress, blocker.urgent)
-        text = grouping_key(blocker.subject, blocker.evidence, blocker.remedy)
+        text = grouping_key(blocker)
         if (kind, text) not in groups:
             variants[kind] += 1
             text = text if variants[kind] <= VARIANTS_MAX else ""
@@ -63,13 +63,15 @@ def _rank(concern: Concern) -> tuple[bool, bool]:
 
 
 def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
-    first, names = group[0], [blocker.subject for blocker in group]
+    first, names = group[0], tuple(blocker.subject for blocker in group if blocker.subject)
+    evidence, remedy = shared_words(group, are_equal=are_equal)
     return Concern(
         code=first.code,
-        subjects=tuple(blocker.subject for blocker in group if blocker.subject),
+        subjects=names,
         since_ms=min((blocker.since_ms for blocker in group if blocker.since_ms), default=None),
-        evidence=shared_evidence([one.evidence for one in group], names, are_equal=are_equal),
-        remedy=shared_remedy(first.remedy, names, are_equal=are_equal),
+        evidence=evidence,
+        remedy=remedy,
+        ways=tuple(way.on(names, first.subject) for way in first.ways) if are_equal else first.ways,
         in_progress=first.in_progress,
         # Older nodes do not say what is urgent.
         urgent=not first.in_progress if first.urgent is None else first.urgent,

@@ -12,6 +12,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import first_difference, have_nothing_in_common
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import Refusal, Way, fix, install, wait
 from peerupgrade.errors import RefusedError
 
 VERSION_RULES = (
@@ -37,11 +38,12 @@ def refusal_error(
     """
     rule, record = refused.rule, refused.view.record
     if rule in VERSION_RULES:
-        message, hint = version_message(rule, record, f"node {node_id!r}", installed, lowest)
+        message, way = version_message(rule, record, f"node {node_id!r}", installed, lowest)
         if record is not None and have_nothing_in_common(scheme, record.scheme):
             message += ", and the node has none of the cluster's changes"
-            hint = f"{_OWN_CLUSTER} {hint}"
-    elif rule == Rule.OTHER_SCHEME and record is not None:
+            way = fix(f"{_OWN_CLUSTER} {way.words}")
+        return Refusal(message, rule, way)
+    if rule == Rule.OTHER_SCHEME and record is not None:
         message, hint = scheme_message(f"node {node_id!r} is not admitted", scheme, record.scheme)
     elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH) and record is not None:
         message, hint = _level_message(rule, node_id, record.level)
@@ -250,7 +252,7 @@ def version_message(
     installed: Version,
     lowest: Version,
     outcome: str = "is not admitted",
-) -> tuple[str, str]:
+) -> tuple[str, Way]:
     """Return message and remedy for a node whose versions are refused.
 
     Args:
@@ -268,34 +270,42 @@ def version_message(
         case Rule.INSTALLED_BELOW_ACTING:
             return (
                 f"{node} {outcome}: installed {installed}, the cluster acts at {acting}",
-                f"install {acting} or newer",
+                install(acting, words=f"install {acting} or newer"),
             )
         case Rule.INSTALLED_BELOW_FLOOR:
             return (
                 f"{node} {outcome}: installed {installed}, the cluster is about to act at {floor}",
-                f"install {floor} or newer"
+                install(floor, words=f"install {floor} or newer")
                 if record and record.probation
-                else "no action needed: it serves once the master has withdrawn that raise",
+                else wait("no action needed: it serves once the master has withdrawn that raise"),
             )
         case Rule.LOWEST_ABOVE_ACTING:
             return (
                 f"{node} {outcome}: it supports {lowest} to {installed}, the"
                 f" cluster acts at {acting}",
-                f"install a version that still supports {acting}, or upgrade the cluster to"
-                f" {lowest} first",
+                install(
+                    acting,
+                    words=f"install a version that still supports {acting}, or upgrade the"
+                    f" cluster to {lowest} first",
+                ),
             )
         case Rule.DOWNGRADE_UNCONFIRMED:
             newest = record.downgraded_from if record else None
             return (
                 f"{node} is on standby: installed {installed}, and some members may still operate"
                 f" at {newest}, from which the cluster was downgraded to {acting}",
-                "no action needed: it serves once all members have confirmed (peerupgrade why lists"
-                " the missing ones)",
+                wait(
+                    "no action needed: it serves once all members have confirmed (peerupgrade why"
+                    " lists the missing ones)"
+                ),
             )
         case _:
             return (
                 f"{node} {outcome}: it supports {lowest} to {installed}, shared"
                 f" data may still be in the format of {data}",
-                f"install a version that still supports {data}, or wait until the data is"
-                f" converted to {lowest}",
+                install(
+                    acting,
+                    words=f"install a version that still supports {data}, or wait until the"
+                    f" data is converted to {lowest}",
+                ),
             )

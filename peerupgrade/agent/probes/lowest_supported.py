@@ -61,10 +61,10 @@ def with_support_check(
             return note
         rule = decide_admission(record(), version, lowest, is_member=True).rule
         if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):
-            message, hint = version_message(
+            message, way = version_message(
                 rule, record(), f"a node with {version}", version, lowest
             )
-            raise ConfigError(message, hint=hint)
+            raise ConfigError(message, hint=way.words)
         return note
 
     return run

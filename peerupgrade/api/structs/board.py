@@ -6,6 +6,7 @@ from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Cluster, Why
 from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.core.model.ways import Way
 
 
 class Headline(Response, frozen=True, kw_only=True):
@@ -34,6 +35,7 @@ class Concern(Response, frozen=True, kw_only=True):
         urgent: Whether something has gone wrong, and an operator must act.
         subjects: The names of the affected nodes, if there are any.
         actions: The commands in the remedy that the live page can run.
+        ways: The remedy as values, the best first. Older nodes send none.
     """
 
     code: str = ""
@@ -45,6 +47,7 @@ class Concern(Response, frozen=True, kw_only=True):
     in_progress: bool = False
     urgent: bool = False
     actions: tuple[str, ...] = ()
+    ways: tuple[Way, ...] = ()
 
 
 class Board(Freshness, frozen=True, kw_only=True):

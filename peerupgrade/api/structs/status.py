@@ -6,6 +6,7 @@ from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.conversion import CollectionProgress, StepProgress
+from peerupgrade.core.model.ways import Way
 
 
 class Probe(Response, frozen=True, kw_only=True):
@@ -341,6 +342,8 @@ class Blocker(Response, frozen=True, kw_only=True):
         in_progress: Whether the cluster is working on it, and needs no operator.
         urgent: Whether something has gone wrong, and an operator must act.
         actions: The commands in the remedy that the live page can run.
+        ways: The remedy as values, the best first. Older nodes send none.
+        plural: The evidence as it reads for several nodes, for which `{nodes}` stands; or empty.
     """
 
     code: str = ""
@@ -352,6 +355,8 @@ class Blocker(Response, frozen=True, kw_only=True):
     in_progress: bool = False
     urgent: bool | None = None
     actions: tuple[str, ...] = ()
+    ways: tuple[Way, ...] = ()
+    plural: str = ""
 
 
 class Why(Freshness, frozen=True, kw_only=True):

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.reasons.codes import Blocker, Offer, Trait
+from peerupgrade.core.model.ways import Act, If, Ways, exclude, start, wait
+from peerupgrade.core.reasons.codes import Blocker, Trait
 
 _ABOUT_MEMBER = Trait.MEMBER | Trait.STOPPED_STEP
 
@@ -39,13 +40,14 @@ def _for_container(blocker: Blocker, member: Member, snapshot: Snapshot, now_ms:
 
     If its container is gone, the cluster forgets it. If it runs, it would only join again.
     """
-    blocker = replace(blocker, may_be_gone=False)
+    blocker = blocker.without(Act.EXCLUDE)
     if blocker.code.has(Trait.MEMBER) and _is_late(member, snapshot):
-        action = "wait: the cluster forgets the container after its lease has ended"
-        return replace(_with_late_renewal(blocker, member, now_ms), action=action, is_passing=True)
+        ways: Ways = (wait("wait: the cluster forgets a container after its lease has ended"),)
+        return replace(_with_late_renewal(blocker, member, now_ms), ways=ways, is_passing=True)
     if blocker.code.has(Trait.UNRESPONSIVE):
-        action = "wait: the cluster forgets a container that is gone; if it hangs, replace it"
-        return replace(blocker, action=action, advises_waiting=True, offers=Offer.NONE)
+        replacing = start(member.id, words="replace {nodes}").only(If.LASTS)
+        ways = (wait("wait: the cluster forgets a container that is gone"), replacing)
+        return replace(blocker, ways=ways)
     return blocker
 
 
@@ -55,27 +57,21 @@ def _with_ended_lease(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
     The blocker's remedy becomes to start the node again or to exclude it, because nothing else
     helps while the node does not run.
     """
-    ended_s = (now_ms - member.lease_until_ms) / 1000
-    evidence = f"its lease ended {ended_s:.0f} s ago, and it is not excluded while it is away"
-    name = member.id
-    return replace(
-        blocker,
-        evidence=f"{blocker.evidence}; {evidence}",
-        action=f"start {name} again; or, if it is gone for good: peerupgrade exclude {name}"
-        " --confirm-stopped --reason gone",
-        may_be_gone=False,
-        offers=Offer.EXCLUDE,
+    ended = f"ended {(now_ms - member.lease_until_ms) / 1000:.0f} s ago"
+    blocker = blocker.noting(
+        f"its lease {ended}, and it is not excluded while it is away", f"their leases {ended}"
     )
+    return replace(blocker, ways=(start(member.id), exclude(member.id)))
 
 
 def _with_late_renewal(blocker: Blocker, member: Member, now_ms: int) -> Blocker:
     left_s = (member.lease_until_ms - now_ms) / 1000
     ends = f"ends in {left_s:.0f} s" if left_s > 0 else f"ended {-left_s:.0f} s ago"
-    return replace(
-        blocker,
-        evidence=f"{blocker.evidence}; it has stopped renewing its lease, which {ends}",
-        action=f"{blocker.action}; or wait: the master excludes it after that",
+    blocker = blocker.noting(
+        f"it has stopped renewing its lease, which {ends}",
+        f"they have stopped renewing their leases, of which each {ends}",
     )
+    return replace(blocker, ways=(*blocker.ways, wait("wait for the exclusion after that")))
 
 
 def _is_late(member: Member, snapshot: Snapshot) -> bool:

@@ -12,6 +12,7 @@ from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import Act, If
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import unreachable
 from peerupgrade.core.reasons.node_reasons import cut_off
@@ -93,24 +94,30 @@ def with_signs_of_life(
     The blockers of a member that is known to run lose the advice to exclude it. Those of a stopped
     member get a caution, because an agent stops only a program that it runs itself.
     """
-    shown = []
-    for blocker in blockers:
-        name, evidence = blocker.subject, [blocker.evidence]
-        member = snapshot.members.get(name) if snapshot is not None else None
-        runs = gossip is not None and gossip.is_alive(name)
-        by_gossip = gossip.evidence(name) if gossip is not None else ""
-        if snapshot is None or not snapshot.verified or member is None or not member.check_in_ms:
-            evidence.append(by_gossip)
-        elif not liveness.is_alive(name):
-            silent_s = max(0, snapshot.now_ms - member.seen_at_ms) / 1000
-            evidence.append(f"it last reached the store {silent_s:.0f} s ago")
-            evidence.append(by_gossip if gossip is not None and name in gossip.sightings else "")
-        else:
+    return [_with_signs(blocker, snapshot, liveness, gossip) for blocker in blockers]
+
+
+def _with_signs(
+    blocker: Blocker, snapshot: Snapshot | None, liveness: Liveness, gossip: GossipView | None
+) -> Blocker:
+    name, is_about_member = blocker.subject, blocker.code.has(Trait.MEMBER)
+    member = snapshot.members.get(name) if snapshot is not None else None
+    runs = gossip is not None and gossip.is_alive(name)
+    by_gossip = gossip.evidence(name) if gossip is not None else ""
+    if snapshot is not None and snapshot.verified and member is not None and member.check_in_ms:
+        if liveness.is_alive(name):
             runs |= member.membership is MembershipState.SERVING
-        if not blocker.code.has(Trait.MEMBER):
-            del evidence[1:]
-        text = "; ".join(filter(None, evidence))
-        may_be_gone = blocker.may_be_gone and not runs
-        is_away = member is not None and member.membership is MembershipState.AWAY
-        shown.append(replace(blocker, evidence=text, may_be_gone=may_be_gone, is_away=is_away))
-    return shown
+        elif is_about_member:
+            silent_s = max(0, snapshot.now_ms - member.seen_at_ms) / 1000
+            last = f"last reached the store {silent_s:.0f} s ago"
+            blocker = blocker.noting(f"it {last}", f"they {last}")
+        if liveness.is_alive(name) or gossip is None or name not in gossip.sightings:
+            by_gossip = ""
+    if by_gossip and is_about_member:
+        blocker = replace(blocker, evidence=f"{blocker.evidence}; {by_gossip}")
+    if runs:
+        return blocker.without(Act.EXCLUDE)
+    if member is not None and member.membership is MembershipState.AWAY:
+        ways = (way.only(If.STOPPED) if way.condition == If.GONE else way for way in blocker.ways)
+        return replace(blocker, ways=tuple(ways))
+    return blocker

@@ -14,6 +14,7 @@ from peerupgrade.core.model.old_names import OldNodeStatus
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import Way, fix, install, start, wait
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons import node_reasons as reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -198,46 +199,39 @@ def local_blockers(
             blockers.append(callback_failed(status.name, status.acting, status.failure, since_ms))
         else:
             evidence, remedy = _suspended_text(status, store_answers)
-            remedy = (
-                remedy if refusal is None else "fix the store; the node then continues by itself"
-            )
+            if refusal is not None:
+                remedy = fix("fix the store; the node then continues by itself")
             blockers.append(suspended(status.name, evidence, remedy, since_ms))
     return blockers
 
 
-def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, str]:
-    """Return why the node does not operate, and the remedy."""
-    name, rule = status.name, status.rule
+def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:
+    """Return why the node does not operate, and the way on."""
+    name, rule, record = status.name, status.rule, status.record
     if status.switching is not None:
         return (
             f"{name} does not operate yet: its callbacks for {status.switching} are running",
-            "wait until they have ended; if one hangs, check the program's log",
+            wait("wait until they have ended; if one hangs, check the program's log"),
         )
-    evidence = f"{name} does not operate: {status.reason}"
+    evidence, acting = f"{name} does not operate: {status.reason}", status.acting
+    way = start(name, words="start {nodes} again, although it keeps requesting admission by itself")
     if status.state is NodeState.EXCLUDED:
-        return evidence, f"start {name} again: it is admitted as a new incarnation"
-    if status.state is NodeState.AWAY:
-        return (
-            evidence,
-            f"wait for the end of its upgrade, if one is running; or start {name} again",
+        way = start(name, words="start {nodes} again: it is admitted as a new incarnation")
+    elif status.state is NodeState.AWAY:
+        way = wait(
+            "wait for the end of its upgrade, if one is running; or start {nodes} again", name
         )
-    if not store_answers:
-        return (
-            evidence,
-            "start the store, or fix the network to it; the node then continues by itself",
-        )
-    if rule == Rule.NAME_TAKEN and status.refusal is not None:
-        return replaced_message(name, status.address, status.refusal.other)
-    if rule == Rule.OTHER_SCHEME:
-        return scheme_message(f"{name} does not operate", *status.schemes)
-    if rule in VERSION_RULES:
-        return version_message(
-            rule, status.record, name, status.installed, status.lowest, "does not operate"
-        )
-    acting = status.record.acting if status.record is not None else None
-    if acting is not None and not status.lowest <= acting <= status.installed:
-        return evidence, f"install a version on {name} that supports {acting}"
-    return (
-        evidence,
-        f"start {name} again, although it keeps requesting admission by itself",
-    )
+    elif not store_answers:
+        way = fix("start the store, or fix the network to it; the node then continues by itself")
+    elif rule == Rule.NAME_TAKEN and status.refusal is not None:
+        evidence, words = replaced_message(name, status.address, status.refusal.other)
+        way = fix(words)
+    elif rule == Rule.OTHER_SCHEME:
+        evidence, words = scheme_message(f"{name} does not operate", *status.schemes)
+        way = fix(words)
+    elif rule in VERSION_RULES:
+        versions = (status.installed, status.lowest)
+        evidence, way = version_message(rule, record, name, *versions, "does not operate")
+    elif acting is not None and not status.lowest <= acting <= status.installed:
+        way = install(acting, name, words=f"install a version on {{nodes}} that supports {acting}")
+    return evidence, way

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.explain.several_nodes import grouping_key, shared_evidence, shared_remedy
+from peerupgrade.core.explain.several_nodes import grouping_key, shared_words
 from peerupgrade.core.model.history import HistoryKind, change_text
 from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.raising.acting import DecisionKind
@@ -135,10 +135,7 @@ def new_blockers(
     """
     waiting = sorted(_waiting(blockers).items(), key=lambda item: item[1].since_ms)
     new = {key: blocker for key, blocker in waiting if key not in notified}
-    texts = {
-        key: grouping_key(blocker.subject, blocker.evidence, blocker.remedy)
-        for key, blocker in new.items()
-    }
+    texts = {key: grouping_key(blocker) for key, blocker in new.items()}
     variants = Counter(
         code for code, _ in {(blocker.code, texts[key]) for key, blocker in new.items()}
     )
@@ -149,10 +146,7 @@ def new_blockers(
     for (_, same_text), equal in groups.items():
         key, first = next(iter(equal.items()))
         if first.is_outage or now_ms - first.since_ms >= blocked_s * 1000:
-            names = [blocker.subject for blocker in equal.values()]
-            seen = [blocker.evidence for blocker in equal.values()]
-            evidence = shared_evidence(seen, names, are_equal=bool(same_text))
-            remedy = shared_remedy(first.remedy, names, are_equal=bool(same_text))
+            evidence, remedy = shared_words(list(equal.values()), are_equal=bool(same_text))
             text, at_ms = f"{evidence}; to do: {remedy}", first.since_ms
             notification = Notification(
                 id=f"{key} {at_ms}", event=BLOCKED, text=text, by="", at_ms=at_ms

@@ -59,11 +59,7 @@ from peerupgrade.core.rollout.members import (
 from peerupgrade.core.rollout.order import next_candidate, should_hand_over
 from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_names
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
-from peerupgrade.core.rollout.timing import (
-    may_begin_at_ms,
-    running_bake,
-    soaks_until_ms,
-)
+from peerupgrade.core.rollout.timing import may_begin_at_ms, running_bake, soaks_until_ms
 from peerupgrade.core.rollout.turns import (
     drain_waits,
     is_lost_in_restart,
@@ -380,7 +376,6 @@ def _no_slot(
         why |= dict.fromkeys(down - {*why, member.id}, "counts as down")
         if mine is not None and mine.rollout_id == rollout.id:
             return
-    named = [f"{name} {why[name]}" for name in sort_naturally(why)]
     idle = [  # slots of tools, for nodes that are up or have left
         slot
         for name in sort_naturally(why.keys() - liveness.unreachable)
@@ -398,7 +393,7 @@ def _no_slot(
     else:
         slots = [slot.id for slot in idle if slot.id in snapshot.members]
         since_ms = _down_since_ms(snapshot, why)
-        yield reasons.budget_spent(member, budget, named, slots, since_ms)
+        yield reasons.budget_spent(member, budget, why, slots, since_ms)
 
 
 def _down_since_ms(snapshot: FormedSnapshot, names: Collection[str]) -> int:

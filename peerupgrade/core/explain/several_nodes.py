@@ -1,9 +1,7 @@
 """Words one blocker for all the nodes that have it.
 
-Blockers arrive as finished texts about one node each, possibly from another release. A text is put
-into the plural only if it has one of a few plain forms. A command that accepts several nodes gets
-all their names. Any other text stays as it is, so that its commands can be pasted and a program's
-output is not changed, and the other names follow it.
+A blocker brings the plural of its evidence, and its ways on as values. The texts of an older node,
+which sends neither, are shown as they came, and the other names follow them.
 """
 
 from __future__ import annotations
@@ -11,70 +9,53 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from itertools import zip_longest
+from typing import Protocol
 
-from peerupgrade.core.model.names import NAMES_MAX, names_in_prose, sort_naturally
+from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.ways import Ways, in_words
 
-_NAME = "\0"  # stands for the node in a text
-_PLURAL_BEGINNINGS = {
-    "\0 is away: it is a member that does not": "\0 are away: they are members that do not",
-    "\0 has not confirmed that it operates": "\0 have not confirmed that they operate",
-    "\0 is ": "\0 are ",
-    "\0 has ": "\0 have ",
-    "\0 was ": "\0 were ",
-    "\0 does ": "\0 do ",
-    "\0 supports ": "\0 support ",
-    "\0 could ": "\0 could ",
-    "the program of \0 is ": "the programs of \0 are ",
-}
-_PLURAL_CLAUSES = {
-    "; it last reached the store": "; they last reached the store",
-    "; it has stopped, and": "; they have stopped, and",
-    " has not heard from it for": " has not heard from them for",
-    "is expected back; the cluster waits for it": "are expected back; the cluster waits for them",
-}
-# Nodes that fail together differ in these times by a second or two.
-_SECONDS = re.compile(r"(the store|from it for|for another|ends in|ended) (\d+) s\b")
-_EXCLUDE_ONE, _EXCLUDE_SOME = "exclude it if it is gone", "exclude any that are gone"
-_TAKES_SEVERAL = re.compile(r"upgrade (retry|skip) \0")  # commands that accept several names
-_ABOUT_ONE = re.compile(r"\0|\b(it|its|the node)\b")
-_AS_OBJECT = re.compile(r"[^:\0]*\b(on|start) \0( again| with |[:,;]|$)")
-_STILL_SINGULAR = re.compile(r"\b(it|its|the node|peerupgrade|(and|but) \w+s)\b")
+_SECONDS = re.compile(r"\b(\d+) s\b")  # nodes that fail together differ by a second or two
 
 
-def grouping_key(name: str, evidence: str, remedy: str) -> str:
+class Worded(Protocol):
+    """A blocker, of the core or from a response."""
+
+    @property
+    def subject(self) -> str: ...  # noqa: D102
+    @property
+    def evidence(self) -> str: ...  # noqa: D102
+    @property
+    def plural(self) -> str: ...  # noqa: D102
+    @property
+    def remedy(self) -> str: ...  # noqa: D102
+    @property
+    def ways(self) -> Ways: ...  # noqa: D102
+
+
+def grouping_key(blocker: Worded) -> str:
     """Return a text that is equal for blockers which differ only in their node and its times."""
-    return _without_name(name, _SECONDS.sub(r"\1", evidence) + "\n" + remedy)
+    name, text = blocker.subject, _SECONDS.sub("", blocker.plural or blocker.evidence)
+    text += f"\n{blocker.remedy}"
+    return re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", "\0", text) if name else text
 
 
-def _without_name(name: str, text: str) -> str:
-    return re.sub(rf"(?<![\w-]){re.escape(name)}(?![\w-])", _NAME, text) if name else text
-
-
-def shared_evidence(texts: Sequence[str], names: Sequence[str], *, are_equal: bool) -> str:
-    """Merge the evidence about these nodes. `are_equal` says that it has one `grouping_key`."""
-    evidence = _with_ranges(texts) if are_equal else texts[0]
-    others = names_in_prose([name for name in names[1:] if name])
+def shared_words(group: Sequence[Worded], *, are_equal: bool) -> tuple[str, str]:
+    """Return one evidence and one remedy. `are_equal` says that all have one `grouping_key`."""
+    first, names = group[0], tuple(one.subject for one in group if one.subject)
+    others, remedy = names_in_prose(names[1:]), first.remedy
     if not others:
-        return evidence
+        return first.evidence, remedy
     if not are_equal:
-        return (
-            f"{evidence}; similar blockers hold for {others} (peerupgrade why -o json lists each)"
-        )
-    return _in_plural(evidence, names) or f"{evidence}; the same holds for {others}"
-
-
-def shared_remedy(remedy: str, names: Sequence[str], *, are_equal: bool) -> str:
-    """Extend the remedy for the first node to the others, if it is theirs, too."""
-    if len(names) == 1 or not are_equal:
-        return remedy
-    for_all = remedy.replace(_EXCLUDE_ONE, _EXCLUDE_SOME)
-    if _NAME not in _without_name(names[0], remedy):
-        return for_all
-    commands = _without_name(names[0], for_all)
-    if len(names) <= NAMES_MAX and not _ABOUT_ONE.search(_TAKES_SEVERAL.sub("", commands)):
-        return commands.replace(_NAME, " ".join(sort_naturally(names)))
-    others = names_in_prose(names[1:])
-    return _in_plural(for_all, names) or f"{remedy}; the same advice applies to {others}"
+        similar = f"similar blockers hold for {others} (peerupgrade why -o json lists each)"
+        return f"{first.evidence}; {similar}", remedy
+    if first.ways:
+        remedy = in_words(way.on(names, first.subject) for way in first.ways)
+    elif remedy != group[1].remedy:
+        remedy += f"; the same advice applies to {others}"
+    evidence = _with_ranges([one.plural or one.evidence for one in group])
+    if first.plural:
+        return evidence.replace("{nodes}", names_in_prose(names), 1), remedy
+    return f"{evidence}; the same holds for {others}", remedy
 
 
 def _with_ranges(texts: Sequence[str]) -> str:
@@ -82,22 +63,8 @@ def _with_ranges(texts: Sequence[str]) -> str:
     columns = zip_longest(*(_SECONDS.findall(text) for text in texts))
 
     def widen(found: re.Match[str]) -> str:
-        seconds = [int(time[1]) for time in next(columns) if time]
+        seconds = [int(time) for time in next(columns) if time]
         least, most = min(seconds), max(seconds)
-        return found[0] if least == most else f"{found[1]} {least} to {most} s"
+        return found[0] if least == most else f"{least} to {most} s"
 
     return _SECONDS.sub(widen, texts[0])
-
-
-def _in_plural(text: str, names: Sequence[str]) -> str:
-    """Return a text about the first node as one about all; "" if it is too intricate for that."""
-    text = _without_name(names[0], text)
-    if beginning := next(filter(text.startswith, _PLURAL_BEGINNINGS), ""):
-        text = _PLURAL_BEGINNINGS[beginning] + text.removeprefix(beginning)
-    elif not _AS_OBJECT.match(text):
-        return ""
-    for singular, plural in _PLURAL_CLAUSES.items():
-        text = text.replace(singular, plural)
-    if text.count(_NAME) > 1 or _STILL_SINGULAR.search(text):
-        return ""
-    return text.replace(_NAME, names_in_prose(names))

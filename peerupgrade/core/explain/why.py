@@ -13,7 +13,10 @@ from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
+from peerupgrade.core.explain.lease_evidence import with_lease_evidence
+from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
 from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
+from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
@@ -21,10 +24,12 @@ from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
+from peerupgrade.core.model.ways import ASK_WHY, Act, If, look, wait
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.cluster_reasons import (
     bake_time,
     commit_refused,
+    forming,
     frozen,
     no_serving_member,
 )
@@ -33,18 +38,55 @@ from peerupgrade.core.reasons.member_reasons import (
     contracted_early,
     contraction_due,
     contraction_stuck,
+    expected_back,
     program_unhealthy,
     suspended,
 )
-from peerupgrade.core.reasons.rollout_reasons import baking, may_need_action, under_way
-from peerupgrade.core.rollout.members import unfinished_names
+from peerupgrade.core.reasons.node_reasons import store_refuses
+from peerupgrade.core.reasons.rollout_reasons import baking, under_way
+from peerupgrade.core.rollout.members import names_in_turn, unfinished_names
+from peerupgrade.core.rollout.offers import Offers
 
 _PASSES_WITHIN_MS = 10_000
 _REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated it by then
 
 
+def explain(
+    snapshot: Snapshot | None,
+    now_ms: int,
+    liveness: Liveness = ALL_ALIVE,
+    gossip: GossipView | None = None,
+    own: Collection[Blocker] = (),
+) -> list[Blocker]:
+    """Return what `peerupgrade why` shows. `own` has what only the asked node knows."""
+    blockers = []
+    if snapshot is not None:
+        blockers = find_blockers(snapshot, now_ms, liveness)
+        blockers = with_missing_members(blockers, snapshot, liveness, gossip, now_ms)
+        blockers = with_lease_evidence(blockers, snapshot, now_ms)
+        # The rollout or the new cluster explains better why the node does not operate.
+        is_forming = any(one.code is forming.code for one in blockers)
+        in_turn = names_in_turn(snapshot)
+        own = [
+            one
+            for one in own
+            if one.code is not suspended.code or not (is_forming or one.subject in in_turn)
+        ]
+    if any(one.code is store_refuses.code for one in own):  # it may refuse further nodes, too
+        blockers = [one for one in blockers if one.code is not forming.code]
+    named = {(one.code, one.subject) for one in blockers} if own else ()
+    blockers += [one for one in own if (one.code, one.subject) not in named]
+    blockers = with_signs_of_life(blockers, snapshot, liveness, gossip)
+    return with_consistent_advice(without_false_alarms(blockers, now_ms))
+
+
 def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> list[Blocker]:
     """Return every reason in the store's state why an upgrade or rollout has not finished."""
+    offers, found = Offers(snapshot), _reasons(snapshot, now_ms, liveness)
+    return [replace(one, ways=offers.of(one.ways) or (ASK_WHY,)) for one in found]
+
+
+def _reasons(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[Blocker]:
     if not has_rollout(snapshot) or not snapshot.verified:
         return _with_standing_blockers(snapshot, all_blockers(snapshot, now_ms))
     record, rollout = snapshot.record, snapshot.record.rollout
@@ -131,43 +173,27 @@ def without_false_alarms(blockers: Collection[Blocker], now_ms: int) -> list[Blo
     Every restart or change of the acting version causes such blockers. While one is new, its advice
     is to wait first, and does not suggest excluding the member.
     """
-    shown = []
-    for blocker in blockers:
-        is_new = now_ms < blocker.since_ms + _PASSES_WITHIN_MS
-        if is_new and blocker.code.has(Trait.PASSING) and not blocker.is_passing:
-            action = (
-                blocker.action
-                if blocker.advises_waiting
-                else f"wait a moment; if it lasts: {blocker.action}"
-            )
-            blocker = replace(blocker, action=action, is_passing=True)  # noqa: PLW2901
-        is_there = blocker.may_be_gone and is_new and blocker.in_progress
-        shown.append(replace(blocker, may_be_gone=False) if is_there else blocker)
-    return shown
+    return [_calmer(one) if now_ms < one.since_ms + _PASSES_WITHIN_MS else one for one in blockers]
+
+
+def _calmer(blocker: Blocker) -> Blocker:
+    if blocker.code.has(Trait.PASSING) and not blocker.is_passing:
+        first, *others = ways = blocker.ways
+        if first.act != Act.WAIT:
+            ways = (wait("wait a moment"), first.only(If.LASTS), *others)
+        blocker = replace(blocker, ways=ways, is_passing=True)
+    is_kept = not blocker.in_progress or blocker.code is expected_back.code
+    return blocker if is_kept else blocker.without(Act.EXCLUDE)
 
 
 def with_consistent_advice(blockers: Collection[Blocker]) -> list[Blocker]:
-    """Return the blockers without the advice "no action needed" if any needs an operator.
-
-    That advice is part of the general blocker that says that a rollout is in progress.
-    """
+    """Return the blockers without the advice to wait for a rollout, if any needs an operator."""
     if all(blocker.in_progress and not blocker.is_overdue for blocker in blockers):
         return list(blockers)
+    see = look("see the other reasons")
     return [
-        may_need_action(blocker) if blocker.code is under_way.code else blocker
-        for blocker in blockers
+        replace(one, ways=(see, *(way for way in one.ways[1:] if way != ASK_WHY)))
+        if one.code is under_way.code
+        else one
+        for one in blockers
     ]
-
-
-def merge_blockers(
-    known: Collection[Blocker], own: Collection[Blocker], *, is_in_turn: bool = False
-) -> list[Blocker]:
-    """Combine the blockers `known` from the store with those that a node has found on its `own`.
-
-    Duplicates are dropped. `is_in_turn` says that a rollout is upgrading the node. The blocker that
-    says that the node is suspended is then dropped, because the rollout's blockers explain that.
-    """
-    named = {(blocker.code, blocker.subject) for blocker in known} if own else ()
-    if is_in_turn:
-        own = [blocker for blocker in own if blocker.code is not suspended.code]
-    return [*known, *(blocker for blocker in own if (blocker.code, blocker.subject) not in named)]

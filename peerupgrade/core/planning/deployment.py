@@ -56,8 +56,8 @@ def can_deploy(
     )
     if newcomer.membership is not None:
         return Deployment(newcomer, member, None)
-    message, hint = version_message(newcomer.rule, record, "a new node", installed, lowest)
-    return Deployment(newcomer, member, RefusedError(message, rule=newcomer.rule, hint=hint))
+    message, way = version_message(newcomer.rule, record, "a new node", installed, lowest)
+    return Deployment(newcomer, member, RefusedError(message, rule=newcomer.rule, hint=way.words))
 
 
 def _refused(refusal: RefusedError) -> Deployment:

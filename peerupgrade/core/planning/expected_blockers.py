@@ -14,6 +14,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import fix
 from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
@@ -92,7 +93,8 @@ def refusal_blockers(
     if rule in ("", *WAITING_RULES) or not (too_old or waits):
         return []
     code = older_version.code if too_old else lowest_supported.code
-    evidence, remedy = version_message(rule, record, f"a node with {version}", version, lowest)
+    evidence, way = version_message(rule, record, f"a node with {version}", version, lowest)
+    remedy = way.words
     if rule == Rule.INSTALLED_BELOW_FLOOR and record is not None:
         remedy = f"install {record.floor} or newer"  # a rollout cannot withdraw a raise
     if intermediate is not None:
@@ -103,7 +105,7 @@ def refusal_blockers(
                 f"first bring the cluster to {intermediate.at_least} or newer, below {version},"
                 f" that still supports {oldest}"
             )
-    return [Blocker(code, "", 0, evidence, remedy)]
+    return [Blocker(code, "", 0, evidence, (fix(remedy),))]
 
 
 def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iterator[Blocker]:
@@ -122,7 +124,7 @@ def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iter
             0,
             f"{rehearsal.failed} of {rehearsal.sampled} sampled records of {rehearsal.collection}"
             f" cannot be converted to format {rehearsal.target} and back{first}",
-            f"fix the codec; peerupgrade upgrade rehearse {request.version} lists the failures",
+            (fix(f"fix the codec; see: peerupgrade upgrade rehearse {request.version}"),),
         )
 
 
@@ -132,7 +134,7 @@ def command_fails(node: str, problem: str, remedy: str) -> Blocker:
     `problem` describes an upgrade command, such as install, that the node cannot run.
     """
     evidence = f"the upgrade would fail on {node}: {problem}"
-    return Blocker(rollout_reasons.step_failed.code, node, 0, evidence, remedy)
+    return Blocker(rollout_reasons.step_failed.code, node, 0, evidence, (fix(remedy),))
 
 
 def plan_blockers(

@@ -18,6 +18,7 @@ from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import fix
 from peerupgrade.core.planning import capacity, migrations
 from peerupgrade.core.planning import expected_blockers as blockers
 from peerupgrade.core.planning.capacity import PlannedNode, Zone
@@ -172,4 +173,4 @@ def _nothing_to_do(version: Version, skipped: list[str], left_alone: list[str]) 
     if skipped or not left_alone:
         return nothing_to_do(version, skipped)
     refusal = ephemeral_error(left_alone)
-    return Blocker(nothing_to_do.code, "", 0, refusal.message, refusal.hint)
+    return Blocker(nothing_to_do.code, "", 0, refusal.message, (fix(refusal.hint),))

@@ -26,11 +26,8 @@ from peerupgrade.core.data.progress import (
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.hooks import HookPhase
-from peerupgrade.core.model.member import (
-    Member,
-    MembershipState,
-)
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -44,6 +41,7 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, Ways, run
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import withdrawal_blockers
@@ -590,42 +588,42 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
     record, highest = snapshot.record, highest_installed(snapshot)
     if not has_formed(record) or highest is None:
         return []
-    last, blockers = record.rollout_end, []
-    skipped = set(
-        last.skipped if last is not None and last.phase is RolloutPhase.ROLLING_BACK else ()
-    )
-    installed = groups.by_installed(snapshot)
+    installed, blockers = groups.by_installed(snapshot), []
     older = frozenset[str]().union(*(names for version, names in installed if version < highest))
-    left_out = sort_naturally((skipped & snapshot.members.keys()) - older)
+    doubt, ways = _doubt_about(snapshot, record, highest, older) if older - expected else ("", ())
     older -= expected
-    removal = holders = ""
-    if last is not None and is_given_up(record, highest):
-        holders = groups.join_members(snapshot, installed[-1][1])
-        removal = f"rollback {last.version}" if last.has_succeeded else members.ABORT_ROLLBACK
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     for member in groups.by_name(snapshot, older | standby):
         if is_below_acting(record, member):
             blockers.append(members.below_acting(record, member))
         elif member.id in older:
             since_ms = record.upgrade.started_at_ms if record.upgrade else 0
-            since_ms = since_ms or member.changed_at_ms
-            was_downgrade = last is not None and last.kind is RolloutKind.DOWNGRADE
-            downgraded = was_downgrade and last is not None and member.installed == last.version
-            blockers.append(
-                members.older_version(
-                    member,
-                    highest,
-                    since_ms,
-                    left_out,
-                    was_downgraded=downgraded,
-                    removal=removal,
-                    holders=holders,
-                )
+            blocker = members.older_version(
+                member, highest, since_ms or member.changed_at_ms, *ways
             )
+            blockers.append(blocker.noting(doubt, doubt) if doubt else blocker)
         oldest = min(record.acting, record.data)
         if member.membership is MembershipState.STANDBY and member.lowest > oldest:
             blockers.append(members.too_new(record, member))
     return blockers
+
+
+def _doubt_about(
+    snapshot: Snapshot, record: FormedRecord, newest: Version, older: AbstractSet[str]
+) -> tuple[str, Ways]:
+    """Say why the `older` members should not simply get the newest release, and what helps."""
+    last, holders = record.rollout_end, snapshot.members.keys() - older
+    if last is None:
+        return "", ()
+    if last.phase is RolloutPhase.ROLLING_BACK and (left_out := holders & set(last.skipped)):
+        return f"the last rollback has left out {names_in_prose(left_out)}", (ROLL_OUT_FIX,)
+    if is_given_up(record, newest):
+        removal = ROLL_BACK.to(f"remove it from {groups.join_members(snapshot, holders)}")
+        return f"{newest} was given up", (removal, ROLL_OUT_FIX)
+    if last.kind is RolloutKind.DOWNGRADE and last.version == lowest_installed(snapshot):
+        ways = (run(Act.ROLLBACK, last.version), run(Act.ROLL_OUT, newest))
+        return f"the rollback to {last.version} is incomplete", ways
+    return "", ()
 
 
 def all_blockers(

@@ -46,9 +46,10 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import in_words
 from peerupgrade.core.raising.blockers import settle_blockers
 from peerupgrade.core.raising.startups import is_paused_for_startup
-from peerupgrade.core.reasons.rollout_reasons import how_to_end, in_progress
+from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
 from peerupgrade.errors import RefusedError
 
 
@@ -119,7 +120,7 @@ def _activity_obstacles(
         yield Obstacle(
             Rule.ROLLOUT_UNDER_WAY,
             in_progress(record.rollout),
-            how_to_end(record.rollout),
+            in_words(ways_to_end(record.rollout)),
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
     if (is_upgrading or record.is_raising or record.data != record.acting) and not has_failed:

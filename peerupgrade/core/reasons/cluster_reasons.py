@@ -11,7 +11,19 @@ from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Offer, Trait, reason
+from peerupgrade.core.model.ways import (
+    DEPLOY_FIX,
+    ROLL_BACK,
+    Act,
+    If,
+    Ways,
+    fix,
+    install,
+    run,
+    start,
+    wait,
+)
+from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
 _SETBACKS_MAX = 3  # a bake time that has started over so often needs an operator
 
@@ -24,14 +36,8 @@ def hold(record: ClusterRecord) -> Blocker:
     """
     held = record.hold
     assert held is not None
-    return Blocker(
-        hold.code,
-        "",
-        held.at_ms,
-        f"{held.by} holds the acting version: {held.reason}",
-        "peerupgrade release",
-        offers=Offer.RELEASE,
-    )
+    evidence = f"{held.by} holds the acting version: {held.reason}"
+    return Blocker(hold.code, "", held.at_ms, evidence, (run(Act.RELEASE),))
 
 
 @reason("Wait, or `peerupgrade freeze remove`.", Trait.EXPECTED)
@@ -42,7 +48,7 @@ def frozen(freeze: Freeze) -> Blocker:
         "",
         freeze.begins_at_ms,
         f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}",
-        f"wait until it ends; or: peerupgrade freeze remove '{freeze.period}'",
+        (wait("wait until it ends"), run(Act.UNFREEZE, f"'{freeze.period}'")),
     )
 
 
@@ -55,24 +61,25 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     """
     upgrade = record.upgrade
     if bake is None:
-        since_ms, action = upgrade.started_at_ms if upgrade is not None else 0, "wait for them"
+        since_ms = upgrade.started_at_ms if upgrade is not None else 0
+        ways: Ways = (wait("wait for them"),)
         evidence = f"the bake time of {version} begins when all members serve and are healthy"
     else:
-        since_ms, action = bake.began_at_ms, "wait; or, to activate it now: peerupgrade bake end"
+        since_ms, ways = bake.began_at_ms, (wait(), run(Act.END_BAKE).to("activate it now"))
         left_s = max(0, -(-(bake.ends_at_ms - now_ms) // 1000))
         evidence = f"{version} becomes active in {left_s} s; until then, {record.acting} can return"
     setback = upgrade.setback if upgrade is not None else None
     if setback is None:
-        return Blocker(bake_time.code, "", since_ms, evidence, action)
+        return Blocker(bake_time.code, "", since_ms, evidence, ways)
     ago_s = max(0, now_ms - setback.at_ms) // 1000
     evidence = (
         f"{setback.reason}, so the bake time started over {ago_s} s ago"
         f" ({counted(setback.times, 'time')} so far). Unless that happens again, {evidence}"
     )
     # `bake end` is no advice here, because it locks out the release that may be needed.
-    action = "if that goes on, roll back, or deploy a working release everywhere; otherwise wait"
     is_stuck = setback.times >= _SETBACKS_MAX
-    return Blocker(bake_time.code, "", since_ms, evidence, action, is_overdue=is_stuck)
+    ways = (ROLL_BACK, DEPLOY_FIX) if is_stuck else (wait(), ROLL_BACK.only(If.LASTS), DEPLOY_FIX)
+    return Blocker(bake_time.code, "", since_ms, evidence, ways, is_overdue=is_stuck)
 
 
 @reason("Roll back, or fix the cause; or overrule it with `bake end`.")
@@ -83,8 +90,11 @@ def requests_fail(record: ClusterRecord, version: Version, counts: str) -> Block
         "",
         record.upgrade.started_at_ms if record.upgrade is not None else 0,
         f"{counts}, so the bake time of {version} does not run; {record.acting} can still return",
-        "roll back, or fix what the application's log shows. If the errors are not the fault of"
-        " this release: peerupgrade bake end",
+        (
+            ROLL_BACK,
+            fix("fix what the application's log shows"),
+            run(Act.END_BAKE).only(If.TRUSTED),
+        ),
     )
 
 
@@ -97,7 +107,7 @@ def anonymous_store(record: ClusterRecord, left_ms: int) -> Blocker:
         record.floor_at_ms,
         f"the store is anonymous, so the raise to {record.floor} waits another"
         f" {-(-left_ms // 1000)} s for nodes that it may have forgotten",
-        "wait",
+        (wait(),),
     )
 
 
@@ -107,20 +117,22 @@ def no_serving_member(record: ClusterRecord, crashes: Sequence[Crash] = ()) -> B
     if crashes:  # of a release that is not active
         last = crashes[-1]
         evidence = f"no member serves, and {last.installed} has crashed, most recently on {last.id}"
-        action = f"roll back to {record.acting}, which can still return; or deploy a fix"
-        return Blocker(no_serving_member.code, "", 0, evidence, action)
+        back = f"deploy {record.acting} again, which can still return"
+        ways = (install(record.acting, words=back), DEPLOY_FIX)
+        return Blocker(no_serving_member.code, "", 0, evidence, ways)
     return Blocker(
         no_serving_member.code,
         "",
         record.raised_at_ms,
         f"no member serves, and shared data may be in the format of {record.data}",
-        f"start a node with a version that still supports {record.data}",
+        (start(words=f"start a node with a version that still supports {record.data}"),),
     )
 
 
 def no_record() -> Blocker:
     """Return the blocker for a store that has no record of the cluster."""
-    return Blocker(forming.code, "", 0, "the store has no record of this cluster", "start a node")
+    ways = (start(words="start a node"),)
+    return Blocker(forming.code, "", 0, "the store has no record of this cluster", ways)
 
 
 @reason("Start them.", Trait.EXPECTED)
@@ -134,7 +146,7 @@ def forming(record: ClusterRecord, present: int) -> Blocker:
         "",
         record.created_at_ms,
         f"{present} of {record.bootstrap_expect} nodes have joined",
-        f"start {record.bootstrap_expect - present} more",
+        (start(words=f"start {record.bootstrap_expect - present} more"),),
     )
 
 
@@ -149,7 +161,7 @@ def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
         "",
         record.created_at_ms,
         "the store was empty; a node of an earlier cluster may still report its state",
-        f"wait {wait_s} s",
+        (wait(f"wait {wait_s} s"),),
     )
 
 
@@ -164,7 +176,7 @@ def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
         "",
         snapshot.unverified_since_ms,
         "the store restarted, failed over or was wiped, and may have lost writes",
-        f"wait {wait_s} s: the members compare it with their persisted state",
+        (wait(f"wait {wait_s} s: the members compare it with their persisted state"),),
     )
 
 
@@ -184,6 +196,8 @@ def commit_refused(refused: RefusedCommit) -> Blocker:
         "",
         refused.since_ms,
         refusal_text(refused.kind, refused.rule),
-        "remove what the rule names, or let another node decide: peerupgrade master resign; then"
-        " report this bug",
+        (
+            fix("remove what the rule names, and report this bug"),
+            run(Act.RESIGN).to("let another node decide"),
+        ),
     )

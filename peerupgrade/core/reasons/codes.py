@@ -12,9 +12,13 @@ from enum import Flag, auto
 from typing import Generic, ParamSpec, TypeVar
 
 from msgspec import Struct
+from msgspec.structs import replace
+
+from peerupgrade.core.model.ways import Act, Ways, in_words
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
+_BUTTONS = (Act.RETRY, Act.SKIP, Act.ROLLBACK, Act.RESUME, Act.RELEASE, Act.EXCLUDE)
 
 
 class Trait(Flag):
@@ -30,22 +34,6 @@ class Trait(Flag):
     IN_PROGRESS = auto()  # the cluster works on it, and needs no operator
     PASSING = auto()  # also part of every restart and raise, so it often ends within seconds
     EXPECTED = auto()  # part of what operators have asked for; no fault unless it is overdue
-
-
-class Offer(Flag):
-    """The commands in a remedy for which the live page has a button.
-
-    `RETRY`, `SKIP` and `EXCLUDE` act on the blocker's subject, so a remedy that advises them for
-    another node must not offer them.
-    """
-
-    NONE = 0
-    RETRY = auto()
-    SKIP = auto()
-    ROLLBACK = auto()
-    RESUME = auto()
-    RELEASE = auto()
-    EXCLUDE = auto()
 
 
 class Code(str):
@@ -104,48 +92,44 @@ class Blocker(Struct, frozen=True, gc=False):
         subject: The member, collection or document that it concerns; "" for the cluster.
         since_ms: When it began, by the store's clock.
         evidence: What is the case, as a clause.
-        action: What an operator can do, often as a command.
+        ways: What an operator can do, the best first.
         is_passing: Whether it will probably end by itself.
-        may_be_gone: Whether the member may be gone for good, and can be excluded then.
         is_overdue: Whether an expected wait has lasted so long that it needs an operator.
-        advises_waiting: Whether the action already tells the operator to wait first.
-        offers: The commands in `action`. Whoever replaces that text must replace these, too.
-        is_away: Whether the member's node was stopped, or has gone out of service in order.
         is_outage: Whether programs may be down until an operator acts, so that the notification
             does not wait for its usual delay.
+        plural: The evidence as it reads for several nodes, for which `{nodes}` stands; or "".
     """
 
     code: Code
     subject: str
     since_ms: int
     evidence: str
-    action: str
+    ways: Ways
     is_passing: bool = False
-    may_be_gone: bool = False
     is_overdue: bool = False
-    advises_waiting: bool = False
-    offers: Offer = Offer.NONE
-    is_away: bool = False
     is_outage: bool = False
+    plural: str = ""
+
+    def noting(self, clause: str, plural: str = "") -> Blocker:
+        """Return this blocker with further evidence, which reads `plural` for several nodes."""
+        plural = plural and self.plural and f"{self.plural}; {plural}"
+        return replace(self, evidence=f"{self.evidence}; {clause}", plural=plural)
+
+    def without(self, *acts: Act) -> Blocker:
+        """Return this blocker without the advice to do any of these to its subject."""
+        ways = (way for way in self.ways if way.act not in acts or way.nodes != (self.subject,))
+        return replace(self, ways=tuple(ways))
 
     @property
     def remedy(self) -> str:
-        """What an operator can do, including an exclusion if the member may be gone for good."""
-        remedy = self.action
-        if self.may_be_gone:
-            then = "; or" if ";" in self.action else ", or"
-            remedy += f"{then} exclude it if it is gone for good"
-        if self.is_away and (self.may_be_gone or Offer.EXCLUDE in self.offers):
-            remedy += "; check first, because its program may still be serving"
-        return remedy
+        """What an operator can do, in words."""
+        return in_words(self.ways)
 
     @property
     def actions(self) -> tuple[str, ...]:
-        """The names of the commands that the remedy offers; none while no operator is needed."""
-        if self.in_progress:
-            return ()
-        offers = self.offers | Offer.EXCLUDE if self.may_be_gone else self.offers
-        return tuple(str(offer.name).lower() for offer in offers)
+        """The buttons of the live page, which act on the subject; none while waiting suffices."""
+        own = {way.act for way in self.ways if way.nodes in ((), (self.subject,))}
+        return tuple(act.name.lower() for act in _BUTTONS if act in own and not self.in_progress)
 
     @property
     def in_progress(self) -> bool:

@@ -15,6 +15,19 @@ from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import (
+    DEPLOY_FIX,
+    ROLL_BACK,
+    Act,
+    If,
+    Way,
+    Ways,
+    fix,
+    install,
+    run,
+    start,
+    wait,
+)
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 
 ONE_KIND_OF_HOOKS = "move the work of the hooks into the command, or the other way round"
@@ -23,13 +36,13 @@ _BAR_CHARS = 20
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
-def converting(record: ClusterRecord, subject: str, evidence: str, remedy: str) -> Blocker:
+def converting(record: ClusterRecord, subject: str, evidence: str, way: Way) -> Blocker:
     """Records are being converted.
 
     These are documents of shared data, which get the formats of the acting version. `subject` is
     their collection, or "" for all shared data. `evidence` describes the progress.
     """
-    return Blocker(converting.code, subject, record.raised_at_ms, evidence, remedy)
+    return Blocker(converting.code, subject, record.raised_at_ms, evidence, (way,))
 
 
 def data_version_pending(record: ClusterRecord) -> Blocker:
@@ -41,7 +54,7 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
         record,
         "",
         f"shared data is in the format of {record.data} or newer, not yet of {record.acting}",
-        "wait: the master records it once its own scan has found nothing older",
+        wait("wait: the master records it once its own scan has found nothing older"),
     )
 
 
@@ -64,7 +77,7 @@ def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
         0,
         f"{what} of the shared data (slots {begin} to {end - 1} of a Redis Cluster) cannot be used:"
         " the server does not answer, refuses writes, or hands slots over",
-        "start the server, or wait for the end of its failover or of the move",
+        (fix("start the server"), wait("wait for the end of its failover or of the move")),
     )
 
 
@@ -83,7 +96,7 @@ def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Block
         "",
         change.at_ms,
         f"records are moved from {change.before} to {change.to} partitions: {left}",
-        "wait: the master moves them",
+        (wait("wait: the master moves them"),),
     )
 
 
@@ -94,12 +107,13 @@ def too_old(name: str, lowest: Version, found: Version) -> Blocker:
     The data has the format of the version `found`, which is below `lowest`, the oldest version that
     the member supports.
     """
+    words = f"install a release that supports {found}, and upgrade it once the cluster has formed"
     return Blocker(
         too_old.code,
         name,
         0,
         f"{name} supports {lowest} and newer, and there is shared data in the format of {found}",
-        f"install a release that supports {found}, and upgrade it once the cluster has formed",
+        (install(found, name, words=words),),
     )
 
 
@@ -114,7 +128,7 @@ def too_new(name: str, installed: Version, found: Version) -> Blocker:
         name,
         0,
         f"{name} has {installed}, and there is shared data in the format of {found}",
-        f"install {found} or newer there",
+        (install(found, name, words=f"install {found} or newer there"),),
     )
 
 
@@ -123,11 +137,11 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
     evidence = f"{collection.collection}: {_progress_text(collection)}"
     if collection.remaining_s is not None:
         evidence += f", about {collection.remaining_s:.0f} s left"
-    remedy = "wait: the nodes that have this collection convert it"
+    way = wait("wait: the nodes that have this collection convert it")
     if record.pause is not None:
         evidence += f"; paused by {record.pause.by}: {record.pause.reason}"
-        remedy = "peerupgrade data resume"
-    return converting(record, collection.collection, evidence, remedy)
+        way = run(Act.RESUME_DATA)
+    return converting(record, collection.collection, evidence, way)
 
 
 def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
@@ -136,7 +150,7 @@ def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Block
     The master checks it by scanning all its documents for older formats.
     """
     evidence = f"{collection.collection}: {_progress_text(collection)}, a final scan is running"
-    return converting(record, collection.collection, evidence, "wait: it takes a moment")
+    return converting(record, collection.collection, evidence, wait("wait: it takes a moment"))
 
 
 def _progress_text(collection: CollectionProgress) -> str:
@@ -161,8 +175,12 @@ def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
         f"{collection.collection} has {counted(collection.total, 'record')},"
         " and no member knows their format"
         f" at {record.acting}",
-        f"start a program that registers the collection {collection.collection!r}, in version"
-        f" {record.acting} or newer",
+        (
+            start(
+                words=f"start a program that registers the collection {collection.collection!r},"
+                f" in version {record.acting} or newer"
+            ),
+        ),
     )
 
 
@@ -180,26 +198,25 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
             record.at_ms,
             f"record {key!r} of {name} cannot be converted from format {record.format}:"
             f" {record.error}",
-            _parked_remedy(name, key),
+            _parked_ways(name, key),
         )
         for key, record in records[:_PARKED_SHOWN_MAX]
     ]
     if rest := records[_PARKED_SHOWN_MAX:]:
         evidence = f"{len(rest)} more records of {name} cannot be converted"
-        action = f"fix the codec, then: peerupgrade data retry {shell_arguments(name)}"
-        blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, action))
+        way = fix("fix the codec").before(run(Act.RETRY_DATA, shell_arguments(name)))
+        blockers.append(Blocker(parked.code, name, records[0][1].at_ms, evidence, (way,)))
     return blockers
 
 
-def _parked_remedy(collection: str, key: str) -> str:
+def _parked_ways(collection: str, key: str) -> Ways:
     if not key or "\0" in key:  # no argument can name such a record
-        return (
-            "write or delete the record in your program, or convert all parked records again:"
-            f" peerupgrade data retry {shell_arguments(collection)}"
-        )
+        retry = run(Act.RETRY_DATA, shell_arguments(collection))
+        return fix("write or delete the record in your program"), retry.to("convert all again")
     return (
-        f"write the record again, or: peerupgrade data retry {shell_arguments(collection, key)};"
-        " to give it up, write skip or delete in place of retry"
+        fix("write the record again"),
+        run(Act.RETRY_DATA, shell_arguments(collection, key)),
+        fix("write skip or delete in place of retry").to("give it up"),
     )
 
 
@@ -212,13 +229,12 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
     if state.phase == HookPhase.BEFORE:
         code, kind = before_step.code, "hook"
     evidence = f"{kind} {state.name!r} for {state.version}"
-    remedy = _runners_text(able, state.version)
+    way = _await_runners(able, state.version)
     if record.master in able:
-        remedy = f"wait: {record.master}, the master, runs it"
+        way = wait(f"wait: {record.master}, the master, runs it")
         if state.failure:
-            remedy = "fix what it reports; the master tries again by itself"
-    if state.failure or not able:
-        remedy += f". {_way_out(state)}"
+            way = fix("fix what it reports; the master tries again by itself")
+    ways = (way, *_ways_out(state)) if state.failure or not able else (way,)
     if state.failure:
         evidence += f" failed: {state.failure}"
     elif state.total:
@@ -231,18 +247,18 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
     if isinstance(checkpoint, dict) and isinstance(checkpoint.get("note"), str):
         evidence += f"; {checkpoint['note']}"
     subject, runs = f"{state.version} {state.name}", bool(able) and not state.failure
-    return Blocker(code, subject, state.started_at_ms, evidence, remedy, runs)
+    return Blocker(code, subject, state.started_at_ms, evidence, ways, runs)
 
 
-def _way_out(hook: HookState) -> str:
+def _ways_out(hook: HookState) -> Ways:
     """Say how to get past a hook that cannot succeed in the release that has brought it."""
     if hook.phase == HookPhase.BEFORE:
-        return "Or install a newer release that fixes it, or the previous one, on every node"
-    skip = f"peerupgrade data skip-migration {shell_arguments(str(hook.version), hook.name)}"
-    fix = f"A newer release can register a corrected {hook.name!r} for {hook.version}"
-    if hook.is_command:
-        fix = "The command of a newer release runs only after this one"
-    return f"{fix}. If its work is done, or can be left to a newer release: {skip}"
+        return ROLL_BACK, DEPLOY_FIX
+    skip = run(Act.SKIP_MIGRATION, shell_arguments(str(hook.version), hook.name))
+    if hook.is_command:  # the command of a newer release runs only after this one
+        return (skip.only(If.DISPENSABLE),)
+    words = f"deploy a newer release that registers a corrected {hook.name!r} for {hook.version}"
+    return replace(DEPLOY_FIX, words=words), skip.only(If.DISPENSABLE)
 
 
 def hooks_not_begun(
@@ -253,37 +269,27 @@ def hooks_not_begun(
     `able` names the members that can run them.
     """
     kind = before_step if phase is HookPhase.BEFORE else migration
-    action = _runners_text(able, version)
-    return kind(version, record.floor_at_ms, action, is_passing=bool(able))
+    return kind(version, record.floor_at_ms, _await_runners(able, version), is_passing=bool(able))
 
 
 @reason("Wait, or fix its error.")
-def before_step(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
-    """A hook that must run before the raise is not finished.
-
-    `action` is the advice for operators, and `is_passing` says whether the wait will probably end
-    by itself.
-    """
+def before_step(version: Version, since_ms: int, way: Way, *, is_passing: bool) -> Blocker:
+    """A hook that must run before the raise is not finished."""
     evidence = f"the hooks before {version} have not begun"
-    return Blocker(before_step.code, str(version), since_ms, evidence, action, is_passing)
+    return Blocker(before_step.code, str(version), since_ms, evidence, (way,), is_passing)
 
 
 @reason("Wait, or fix its error. The last resort is `peerupgrade data skip-migration`.")
-def migration(version: Version, since_ms: int, action: str, *, is_passing: bool) -> Blocker:
-    """A migration is not finished.
-
-    The result tells operators that the upgrade waits, because the migrations of `version` have not
-    begun. `action` is the advice for them, and `is_passing` says whether the wait will probably end
-    by itself.
-    """
+def migration(version: Version, since_ms: int, way: Way, *, is_passing: bool) -> Blocker:
+    """A migration is not finished."""
     evidence = f"the migrations of {version} have not begun"
-    return Blocker(migration.code, str(version), since_ms, evidence, action, is_passing)
+    return Blocker(migration.code, str(version), since_ms, evidence, (way,), is_passing)
 
 
-def _runners_text(able: Collection[str], version: Version) -> str:
+def _await_runners(able: Collection[str], version: Version) -> Way:
     if not able:
-        return f"start a program that registers the hooks of {version}"
-    return (
+        return start(words=f"start a program that registers the hooks of {version}")
+    return wait(
         f"wait: they run where they are registered, on {names_in_prose(able)};"
         " if they do not, run peerupgrade doctor there"
     )
@@ -291,19 +297,16 @@ def _runners_text(able: Collection[str], version: Version) -> str:
 
 def hooks_of_both_kinds(hooks: Iterable[Blocker], phase: HookPhase) -> list[Blocker]:
     """Return the blockers of hooks, reworded to say that no master can run them all."""
-    mixed = f"; agents have a {phase.command} and programs have hooks, but no master can run both"
-    return _stopped(hooks, mixed, ONE_KIND_OF_HOOKS)
+    mixed = f"agents have a {phase.command} and programs have hooks, but no master can run both"
+    return _stopped(hooks, mixed, fix(ONE_KIND_OF_HOOKS))
 
 
 def hooks_paused(hooks: Iterable[Blocker], record: ClusterRecord) -> list[Blocker]:
     """Return the blockers of migrations, reworded to say that an operator has paused them."""
     assert record.pause is not None
-    paused = f"; paused by {record.pause.by}: {record.pause.reason}"
-    return _stopped(hooks, paused, "peerupgrade data resume")
+    paused = f"paused by {record.pause.by}: {record.pause.reason}"
+    return _stopped(hooks, paused, run(Act.RESUME_DATA))
 
 
-def _stopped(hooks: Iterable[Blocker], why: str, action: str) -> list[Blocker]:
-    return [
-        replace(hook, evidence=hook.evidence + why, action=action, is_passing=False)
-        for hook in hooks
-    ]
+def _stopped(hooks: Iterable[Blocker], why: str, way: Way) -> list[Blocker]:
+    return [replace(hook.noting(why), ways=(way,), is_passing=False) for hook in hooks]

@@ -4,110 +4,90 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peerupgrade.core.model.member import (
-    HealthState,
-    Member,
-    StoppedNode,
-    health_text,
-)
+from msgspec.structs import replace
+
+from peerupgrade.core.model.member import HealthState, Member, StoppedNode, health_text
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartition
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
+from peerupgrade.core.model.ways import (
+    ROLL_BACK,
+    Act,
+    If,
+    Way,
+    Ways,
+    exclude,
+    fix,
+    install,
+    look,
+    run,
+    start,
+    wait,
+)
+from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
-ABORT_ROLLBACK = "upgrade abort --rollback"
 
-
-def _missing(code: Code, name: str, since_ms: int, predicate: str) -> Blocker:
+def missing(code: Code, name: str, since_ms: int, predicate: str, plural: str) -> Blocker:
     """Return a blocker about a member that is not responding, and may be gone for good.
 
-    Its text is the name followed by `predicate`. The remedy is to start or exclude the member.
+    Its text is the name followed by `predicate`, or several names followed by `plural`.
     """
-    evidence = f"{name} {predicate}"
-    return Blocker(code, name, since_ms, evidence, f"start {name} again", may_be_gone=True)
+    ways = (start(name), exclude(name))
+    return Blocker(code, name, since_ms, f"{name} {predicate}", ways, plural=f"{{nodes}} {plural}")
+
+
+def _has_not(code: Code, name: str, since_ms: int, done: str) -> Blocker:
+    return missing(code, name, since_ms, f"has not {done}", f"have not {done}")
 
 
 @reason("Upgrade it, or exclude it.", Trait.MEMBER | Trait.IN_ROLLOUT | Trait.EXPECTED)
-def older_version(
-    member: Member,
-    highest: Version,
-    since_ms: int,
-    not_rolled_back: Sequence[str] = (),
-    *,
-    was_downgraded: bool = False,
-    removal: str = "",
-    holders: str = "",
-) -> Blocker:
+def older_version(member: Member, highest: Version, since_ms: int, *ways: Way) -> Blocker:
     """A member still has an older release.
 
-    `highest` is the newest version that any member has. The remedy depends on the cause. After a
-    rollback, `not_rolled_back` names the members that were left at the newer release.
-    `was_downgraded` says that this member got its release from a downgrade that has not reached all
-    others. If the newest version was given up, `removal` is the command that removes it from the
-    `holders`.
+    `highest` is the newest version that any member has. If `ways` are given, that version is in
+    doubt, and they replace the advice to install it.
     """
-    action = f"install {highest} on {member.id}"
-    if removal:
-        action = (
-            f"{highest} was given up; to remove it from {holders}: peerupgrade {removal}; or roll"
-            " out a release that works: peerupgrade upgrade start VERSION"
-        )
-    if not_rolled_back:
-        action = (
-            "roll out a release that works: peerupgrade upgrade start VERSION; the last rollback"
-            f" has left out {names_in_prose(not_rolled_back)}"
-        )
-    if was_downgraded and not removal:
-        action = (
-            f"install one version everywhere: peerupgrade rollback {member.installed}; or:"
-            f" peerupgrade upgrade start {highest}"
-        )
-    if member.ephemeral and not removal:
-        action = "let the platform finish its deploy, which must include workers and cron jobs"
-    return Blocker(
-        older_version.code,
-        member.id,
-        since_ms,
-        f"{member.id} has {member.installed} installed, but the newest version is {highest}",
-        action,
-        may_be_gone=not (not_rolled_back or was_downgraded or removal),
-        offers=Offer.ROLLBACK if removal == ABORT_ROLLBACK and not member.ephemeral else Offer.NONE,
-    )
+    name, state = member.id, f"{member.installed} installed, but the newest version is {highest}"
+    if not ways and member.ephemeral:
+        deploy = "let the platform finish its deploy, which must include workers and cron jobs"
+        ways = (install(highest, name, words=deploy),)
+    ways = ways or (install(highest, name), exclude(name))
+    evidence, plural = f"{name} has {state}", f"{{nodes}} have {state}"
+    return Blocker(older_version.code, name, since_ms, evidence, ways, plural=plural)
 
 
 @reason("Follow its own reason: `peerupgrade why --node NAME`.", Trait.IN_ROLLOUT | Trait.PASSING)
-def suspended(name: str, evidence: str, remedy: str, since_ms: int) -> Blocker:
+def suspended(name: str, evidence: str, way: Way, since_ms: int) -> Blocker:
     """The node has suspended itself."""
-    return Blocker(suspended.code, name, since_ms, evidence, remedy)
+    return Blocker(suspended.code, name, since_ms, evidence, (way,))
 
 
 def below_acting(record: ClusterRecord, member: Member) -> Blocker:
     """Return the blocker for a member whose release is older than the acting version."""
-    action = f"install {record.acting} or newer on {member.id}"
+    words = f"install {record.acting} or newer on {{nodes}}"
     if member.ephemeral:
-        action = f"let the platform replace it by a container with {record.acting} or newer"
+        words = f"let the platform replace {{nodes}} by a container with {record.acting} or newer"
     return Blocker(
         suspended.code,
         member.id,
         member.changed_at_ms,
         f"{member.id} does not operate: it has {member.installed} installed, and the cluster acts"
         f" at {record.acting}",
-        action,
-        may_be_gone=True,
+        (install(record.acting, member.id, words=words), exclude(member.id)),
     )
 
 
 @reason("Install the version that comes in between.", Trait.MEMBER)
 def too_new(record: FormedRecord, member: Member) -> Blocker:
     """The installed version cannot work at the acting version."""
-    oldest = min(record.acting, record.data)
+    words = f"install a version on {{nodes}} that still supports {min(record.acting, record.data)}"
     return Blocker(
         too_new.code,
         member.id,
         member.changed_at_ms,
         f"{member.id} supports {member.lowest} and newer; the cluster acts at {record.acting} and"
         f" its data is at {record.data}",
-        f"install a version on {member.id} that still supports {oldest}",
+        (install(record.acting, member.id, words=words),),
     )
 
 
@@ -119,7 +99,10 @@ def lowest_supported(member: Member, target: Version) -> Blocker:
         member.id,
         member.changed_at_ms,
         f"{member.id} supports {member.lowest} and newer, the next version is {target}",
-        f"install {member.lowest} or newer on every node, or an older version on {member.id}",
+        (
+            install(member.lowest, words=f"install {member.lowest} or newer on every node"),
+            install(target, member.id),
+        ),
     )
 
 
@@ -130,12 +113,16 @@ def away(member: Member, acting: Version | None = None) -> Blocker:
     If `acting` is given and the member's release is older, the remedy is to start the member with a
     newer release.
     """
-    predicate = "is away: it is a member that does not serve"
+    name, since_ms = member.id, member.changed_at_ms
+    one = "is away: it is a member that does not serve"
+    blocker = missing(
+        away.code, name, since_ms, one, "are away: they are members that do not serve"
+    )
     if acting is None or member.installed >= acting:
-        return _missing(away.code, member.id, member.changed_at_ms, predicate)
-    evidence = f"{member.id} {predicate}, and its release {member.installed} can no longer join"
-    remedy = f"start {member.id} with {acting} or newer"
-    return Blocker(away.code, member.id, member.changed_at_ms, evidence, remedy, may_be_gone=True)
+        return blocker
+    way = install(acting, name, words=f"start {{nodes}} with {acting} or newer")
+    blocker = blocker.noting(f"its release {member.installed} can no longer join")
+    return replace(blocker, ways=(way, exclude(name)))
 
 
 @reason("Wait, start it again, or exclude it.", Trait.IN_PROGRESS)
@@ -148,8 +135,13 @@ def expected_back(node: StoppedNode, now_ms: int) -> Blocker:
         node.at_ms,
         f"{node.id} was stopped with {node.installed} installed, and is expected back; the cluster"
         f" waits for it for another {left_s} s",
-        f"wait, or start {node.id} again; or, if its program has stopped, too, and will not"
-        f" return with {node.installed}: peerupgrade exclude {node.id} --reason retired",
+        (
+            wait(),
+            start(node.id),
+            run(Act.EXCLUDE, "--reason", "retired", node=node.id).only(If.STOPPED),
+        ),
+        plural=f"{{nodes}} were stopped with {node.installed} installed, and are expected back; the"
+        f" cluster waits for them for another {left_s} s",
     )
 
 
@@ -162,14 +154,14 @@ def unresponsive(record: ClusterRecord, member: Member) -> Blocker:
 
     All members must know that the floor was lifted before the acting version rises.
     """
-    predicate = f"has not acknowledged that {record.floor} is next"
-    return _missing(unresponsive.code, member.id, record.floor_at_ms, predicate)
+    done = f"acknowledged that {record.floor} is next"
+    return _has_not(unresponsive.code, member.id, record.floor_at_ms, done)
 
 
 def not_informed(change: Repartition, member: Member) -> Blocker:
     """Return the blocker for a member yet to acknowledge a new number of data partitions."""
-    predicate = f"has not acknowledged that the shared data gets {change.to} partitions"
-    return _missing(unresponsive.code, member.id, change.at_ms, predicate)
+    done = f"acknowledged that the shared data gets {change.to} partitions"
+    return _has_not(unresponsive.code, member.id, change.at_ms, done)
 
 
 @reason(
@@ -182,13 +174,13 @@ def not_withdrawn(record: ClusterRecord, member: Member) -> Blocker:
     The probation was cancelled, and this member has not confirmed that it has turned the behaviour
     off.
     """
-    predicate = f"has not confirmed that the provisional behaviour of {record.floor} is over"
-    return _missing(not_withdrawn.code, member.id, 0, predicate)  # the time is not recorded
+    done = f"confirmed that the provisional behaviour of {record.floor} is over"
+    return _has_not(not_withdrawn.code, member.id, 0, done)  # the time is not recorded
 
 
 def unreachable(name: str, since_ms: int) -> Blocker:
     """Return the blocker for a member that is down."""
-    return _missing(unresponsive.code, name, since_ms, "is unreachable")
+    return missing(unresponsive.code, name, since_ms, "is unreachable", "are unreachable")
 
 
 @reason(
@@ -199,13 +191,10 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
     """A member does not operate at the acting version yet (R13)."""
     # A node that returns from its upgrade without a restart is admitted again, but does not join.
     admitted_ms = member.changed_at_ms if member.operating is None else member.joined_at_ms
-    return Blocker(
-        not_confirmed.code,
-        member.id,
-        max(record.raised_at_ms, admitted_ms),
-        f"{member.id} has not confirmed that it operates at {record.acting}",
-        f"check {member.id}: start it again",
-        may_be_gone=True,
+    one = f"has not confirmed that it operates at {record.acting}"
+    several = f"have not confirmed that they operate at {record.acting}"
+    return missing(
+        not_confirmed.code, member.id, max(record.raised_at_ms, admitted_ms), one, several
     )
 
 
@@ -221,8 +210,12 @@ def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Block
         member.id,
         since_ms,
         f"{operation}, holds back the switch to {record.acting}",
-        "wait for its end. If requests like it last long, name their path in `unguarded`, and guard"
-        " each message that they send",
+        (
+            wait("wait for its end"),
+            fix(
+                "name the path of such requests in `unguarded`, and guard each of their messages"
+            ).only(If.LASTS),
+        ),
     )
 
 
@@ -236,15 +229,15 @@ def contracted_early(record: ClusterRecord, member: Member) -> Blocker:
         0,
         f"the contraction {revision} was applied before its time: the cluster acts at"
         f" {record.acting}, and programs may miss what it has removed",
-        "upgrade the remaining nodes now, or undo it with: alembic downgrade",
+        (fix("upgrade the remaining nodes now"), fix("undo it with: alembic downgrade")),
     )
 
 
 @reason("Wait; it holds no upgrade back.", Trait.IN_PROGRESS)
 def contraction_due(member: Member) -> Blocker:
     """A database keeps old columns or tables for a while."""
-    action = "wait; to keep the old data longer: peerupgrade hold"
-    return Blocker(contraction_due.code, "", 0, member.obstacle_detail, action)
+    ways = (wait(), run(Act.HOLD, "--reason", "checking").to("keep the old data longer"))
+    return Blocker(contraction_due.code, "", 0, member.obstacle_detail, ways)
 
 
 @reason("Wait, or look at the application's log.", Trait.MEMBER)
@@ -255,16 +248,18 @@ def still_starting(member: Member) -> Blocker:
         member.id,
         member.joined_at_ms,
         f"the application of {member.id} has not finished its startup",
-        "wait, or look at its log. If it waits for the new version, let it call node.wait_settled",
-        advises_waiting=True,
+        (
+            wait(),
+            look("look at its log. If it waits for the new version, let it call node.wait_settled"),
+        ),
     )
 
 
 @reason("Fix what it names; it is tried again.")
 def contraction_stuck(member: Member) -> Blocker:
     """Old columns or tables cannot be removed, for example because a model still maps them."""
-    action = "fix the cause; it is tried again, and holds no upgrade back"
-    return Blocker(contraction_stuck.code, "", member.changed_at_ms, member.obstacle_detail, action)
+    ways = (fix("fix the cause; it is tried again, and holds no upgrade back"),)
+    return Blocker(contraction_stuck.code, "", member.changed_at_ms, member.obstacle_detail, ways)
 
 
 @reason("Fix the callback; it is tried again.", Trait.MEMBER)
@@ -275,7 +270,8 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
         name,
         since_ms,
         f"{name} could not switch to {acting}: {failure}",
-        f"fix what its callback reports on {name}; the node tries again by itself",
+        (fix("fix what the callback reports on {nodes}; it is tried again by itself", name),),
+        plural=f"{{nodes}} could not switch to {acting}: {failure}",
     )
 
 
@@ -285,10 +281,10 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
 )
 def not_attached(member: Member, since_ms: int, waiting: Sequence[str] = ()) -> Blocker:
     """A member has not sent its saved state to a store that may have lost writes (R16)."""
-    predicate = "has not reported its persisted state since the store changed"
+    done = "reported a persisted state since the store changed"
     if waiting:
-        predicate += f", so {names_in_prose(waiting)} cannot serve"
-    return _missing(not_attached.code, member.id, since_ms, predicate)
+        done += f", so {names_in_prose(waiting)} cannot serve"
+    return _has_not(not_attached.code, member.id, since_ms, done)
 
 
 @reason(
@@ -298,30 +294,18 @@ def not_attached(member: Member, since_ms: int, waiting: Sequence[str] = ()) -> 
 def program_unhealthy(member: Member) -> Blocker:
     """The program of a member does not run, or is not healthy (R33)."""
     assert member.health is not None
-    remedy = f"fix the program or its release on {member.id}"
-    turn = member.turn_progress
-    is_starting, offers = member.health.state is HealthState.UNKNOWN, Offer.NONE
-    if is_starting:
-        remedy = f"wait: a program counts as started after it has run for a while; or {remedy}"
-    elif turn is not None and turn.before < turn.version == member.installed:
-        is_active = member.operating == member.installed
-        goal = "the version before" if is_active else "the last good release"
-        remedy += (
-            f"; or return to {goal}: peerupgrade {'rollback' if is_active else ABORT_ROLLBACK}"
-        )
-        offers = Offer.NONE if is_active else Offer.ROLLBACK
-    elif member.operating is not None and member.operating < member.installed:
-        remedy += (
-            "; if only its probe is wrong, correct or remove that, and restart the node; to go"
-            f" back: peerupgrade hold --reason rollback, install {member.operating} on all nodes"
-            " again, and then: peerupgrade release"
-        )
+    name, turn = member.id, member.turn_progress
+    is_new = member.operating is not None and member.operating < member.installed
+    ways: Ways = (fix("fix the program or its release on {nodes}", name),)
+    if member.health.state is HealthState.UNKNOWN:
+        ways = (wait("wait: a program counts as started after it has run for a while"), *ways)
+    elif is_new or (turn is not None and turn.before < turn.version == member.installed):
+        ways += (ROLL_BACK,)
     return Blocker(
         program_unhealthy.code,
-        member.id,
+        name,
         member.health_since_ms or member.changed_at_ms,
-        f"the program of {member.id} {health_text(member.health)}",
-        remedy,
-        advises_waiting=is_starting,
-        offers=offers,
+        f"the program of {name} {health_text(member.health)}",
+        ways,
+        plural=f"on {{nodes}}, the program {health_text(member.health)}",
     )

@@ -6,14 +6,15 @@ from collections.abc import Sequence
 
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.ways import If, fix, look, wait
 from peerupgrade.core.reasons.codes import Blocker, reason
 
 
 @reason("Follow the server's message.")
 def store_refuses(name: str, refusal: Failed, since_ms: int) -> Blocker:
     """The store answers but refuses writes, for example because it is full."""
-    remedy = refusal.hint or "check the store's log"
-    return Blocker(store_refuses.code, name, since_ms, refusal.reason, remedy)
+    ways = (fix(refusal.hint or "check the store's log"),)
+    return Blocker(store_refuses.code, name, since_ms, refusal.reason, ways)
 
 
 @reason("Start it; check the network.")
@@ -27,7 +28,7 @@ def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
         name,
         since_ms,
         f"the store does not answer {name}: {failure or 'no answer'}",
-        "start the store, or fix the network to it; nodes keep operating meanwhile",
+        (fix("start the store, or fix the network to it; nodes keep operating meanwhile"),),
     )
 
 
@@ -38,7 +39,8 @@ def cut_off(member: Member) -> Blocker:
         member.id,
         member.seen_at_ms,
         f"{member.id} answers other nodes, but does not reach the store",
-        f"fix the connection from {member.id} to the store; the log of {member.id} has the error",
+        (fix("fix the connection to the store from {nodes}, whose log has the error", member.id),),
+        plural="{nodes} answer other nodes, but do not reach the store",
     )
 
 
@@ -55,7 +57,10 @@ def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocke
         "",
         since_ms,
         f"{name} has received no heartbeat of a master{duration}",
-        "wait a few seconds; if none appears, peerupgrade doctor checks the lock servers",
+        (
+            wait("wait a few seconds"),
+            look("peerupgrade doctor checks the lock servers").only(If.LASTS),
+        ),
     )
 
 
@@ -73,5 +78,5 @@ def no_quorum(name: str, locks: Sequence[Failed], since_ms: int) -> Blocker:
         name,
         since_ms,
         f"{evidence}: {reasons}" if reasons else evidence,
-        f"{remedy}; peerupgrade doctor checks each of them",
+        (fix(f"{remedy}; peerupgrade doctor checks each of them"),),
     )

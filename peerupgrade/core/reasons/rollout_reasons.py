@@ -23,9 +23,43 @@ from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnStat
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.reasons.codes import Blocker, Code, Offer, Trait, reason
+from peerupgrade.core.model.ways import (
+    ASK_WHY,
+    NO_ACTION,
+    ROLL_BACK,
+    ROLL_OUT_FIX,
+    Act,
+    If,
+    Way,
+    Ways,
+    exclude,
+    fix,
+    install,
+    look,
+    run,
+    start,
+    wait,
+)
+from peerupgrade.core.reasons.codes import Blocker, Code, Trait, reason
 
-_WAIT = "no action needed"
+_RESUME, _ABORT = run(Act.RESUME), run(Act.ABORT)
+
+
+def _skip(name: str, *options: str) -> Way:
+    return run(Act.SKIP, *options, node=name)
+
+
+def _change(*options: object) -> Way:
+    return run(Act.CHANGE, *options)
+
+
+def _logs(name: str) -> str:
+    return f"peerupgrade upgrade logs {name}"
+
+
+def give_up(rollout: Rollout) -> Way:
+    """Return the way to give up a rollout."""
+    return ROLL_BACK if rollout.kind.can_be_rolled_back else _ABORT.to("give up")
 
 
 @reason("Wait.", Trait.IN_PROGRESS, code="rollout")
@@ -35,38 +69,19 @@ def under_way(rollout: Rollout, left: str, *, has_stopped: bool = False) -> Bloc
     `left` names the members that it still has to upgrade or roll back. `has_stopped` says that it
     waits for a node that has not come back from its restart.
     """
-    remedy = how_to_end(rollout)
     match rollout.phase:
         case RolloutPhase.ABORTED:
             state = "ends after the node upgrades that have begun"
         case RolloutPhase.ROLLING_BACK:
             state = "is being rolled back"
         case _ if rollout.pause is not None:
-            state, remedy = "is paused", "remove the reason; or end it: peerupgrade upgrade abort"
-            if (rollout.turn_ended_at_ms or rollout.turns) and rollout.kind.can_be_rolled_back:
-                remedy = (
-                    "remove the reason; or roll back all nodes: peerupgrade upgrade abort"
-                    " --rollback"
-                )
+            state = "is paused"
         case RolloutPhase.PREPARING:
             state = "is being prepared, and has changed nothing yet"
         case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
             state = "has stopped" if has_stopped else "is running"
-    return Blocker(
-        under_way.code,
-        "",
-        rollout.started_at_ms,
-        f"{rollout.title} {state}; nodes left: {left or 'none'}",
-        remedy,
-    )
-
-
-def may_need_action(under_way: Blocker) -> Blocker:
-    """Return the blocker "a rollout is in progress" with advice to see the other blockers.
-
-    That advice replaces "no action needed".
-    """
-    return replace(under_way, action=under_way.action.replace(_WAIT, "see the other reasons"))
+    evidence = f"{rollout.title} {state}; nodes left: {left or 'none'}"
+    return Blocker(under_way.code, "", rollout.started_at_ms, evidence, ways_to_end(rollout))
 
 
 def in_progress(rollout: Rollout) -> str:
@@ -74,22 +89,16 @@ def in_progress(rollout: Rollout) -> str:
     return f"{rollout.title} is in progress"
 
 
-def how_to_end(rollout: Rollout) -> str:
-    """Say how an operator can end a rollout sooner."""
-    match rollout.phase:
-        case RolloutPhase.ABORTED:
-            return "wait until those nodes serve again; or: peerupgrade upgrade abort --now"
-        case RolloutPhase.ROLLING_BACK:
-            first = rollout.turns[:1]
-            skip = "".join(f"; or: peerupgrade upgrade skip {turn.node}" for turn in first)
-            if rollout.pause is not None:
-                return f"its rollback is paused; peerupgrade why says how to go on{skip}"
-            return f"wait until every node has the last good release{skip}"
-        case RolloutPhase.PREPARING | RolloutPhase.RUNNING | RolloutPhase.PROBATION:
-            if rollout.pause is None:
-                return f"{_WAIT}; to stop it: peerupgrade upgrade abort"
-            end = abort_command(rollout)
-            return f"it is paused; to go on: peerupgrade upgrade resume; to end it: {end}"
+def ways_to_end(rollout: Rollout) -> Ways:
+    """Return how a rollout ends, or can be made to end sooner."""
+    if rollout.phase is RolloutPhase.ABORTED:
+        return wait("wait until those nodes serve again"), run(Act.ABORT, "--now"), ROLL_BACK
+    if rollout.pause is not None:
+        ends = () if rollout.rollback else (_ABORT.to("end it"), ROLL_BACK)
+        return ASK_WHY, *ends
+    if rollout.phase is RolloutPhase.ROLLING_BACK:
+        return wait("wait until every node has the last good release"), ASK_WHY
+    return NO_ACTION, _ABORT.to("stop it")
 
 
 def raise_held(record: ClusterRecord) -> Blocker:
@@ -101,37 +110,37 @@ def raise_held(record: ClusterRecord) -> Blocker:
         return rollback(rollout)
     if rollout.phase is RolloutPhase.ABORTED:
         evidence = f"{rollout.title} was aborted; the acting version is held until it has ended"
-        return Blocker(baking.code, "", rollout.started_at_ms, evidence, how_to_end(rollout))
+        return Blocker(baking.code, "", rollout.started_at_ms, evidence, ways_to_end(rollout))
     if rollout.pause is not None:
         return paused(rollout.pause)
     if strategy.canary:
         code = paused.code
-        action = "wait until it pauses; or: peerupgrade upgrade change --canary 0"
+        ways = (wait("wait until it pauses"), _change("--canary", 0))
         evidence = (
             f"the rollout pauses once {counted(strategy.canary, 'node')}, or all, have"
             f" {version}; the acting version is held until it is resumed"
         )
     elif strategy.bake_ms:
-        code, action = baking.code, "wait; or: peerupgrade upgrade change --bake 0s"
+        code, ways = baking.code, (wait(), _change("--bake", "0s"))
         evidence = _bake_text(rollout)
     else:
-        code, action = on_probation.code, "wait; or: peerupgrade upgrade change --probation 0s"
+        code, ways = on_probation.code, (wait(), _change("--probation", "0s"))
         evidence = (
             f"once all nodes have {version}, its provisional behaviour is on for"
             f" {strategy.probation_ms / 1000:g} s before the acting version rises"
         )
-    return Blocker(code, "", rollout.started_at_ms, evidence, action)
+    return Blocker(code, "", rollout.started_at_ms, evidence, ways)
 
 
 def not_judged(turn: Turn) -> Blocker:
     """Return the blocker for a node whose upgrade must end before the acting version rises."""
     evidence = f"{turn.node} has not completed its upgrade, so it has not been judged yet"
-    return Blocker(baking.code, "", turn.at_ms, evidence, "wait")
+    return Blocker(baking.code, "", turn.at_ms, evidence, (wait(),))
 
 
 def still_disturbed(member: Member, seen: str) -> Blocker:
     """Return the blocker for a node whose failures the rollout must answer before a raise."""
-    return Blocker(baking.code, "", member.health_since_ms, f"{member.id} {seen}", "wait")
+    return Blocker(baking.code, "", member.health_since_ms, f"{member.id} {seen}", (wait(),))
 
 
 def _all_go_back(rollout: Rollout) -> bool:
@@ -142,16 +151,16 @@ def _all_go_back(rollout: Rollout) -> bool:
 def rollback(rollout: Rollout) -> Blocker:
     """Nodes return to the last good release."""
     if _all_go_back(rollout):
-        action = how_to_end(rollout)
+        ways = ways_to_end(rollout)
         how = "is in progress" if rollout.kind is RolloutKind.DOWNGRADE else "is being rolled back"
         evidence = f"{rollout.title} {how}; the acting version is held until then"
     else:
-        action = f"wait until it ends; or: peerupgrade upgrade skip {rollout.rolling_back[0]}"
+        ways = (wait("wait until it ends"), _skip(rollout.rolling_back[0]))
         evidence = (
             f"the rollout returns {names_in_prose(rollout.rolling_back)} to the last good release;"
             " the acting version is held until it ends"
         )
-    return Blocker(rollback.code, "", rollout.started_at_ms, evidence, action)
+    return Blocker(rollback.code, "", rollout.started_at_ms, evidence, ways)
 
 
 def _bake_text(rollout: Rollout) -> str:
@@ -168,35 +177,21 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
     `recovered` says that the member that caused the pause is healthy again.
     """
     now = f"; {pause.by} shows no fault now" if recovered else ""
-    return Blocker(
-        paused.code,
-        "",
-        pause.at_ms,
-        f"{pause.by} paused the rollout: {pause.reason}{now}",
-        "peerupgrade upgrade resume",
-        offers=Offer.RESUME,
-    )
+    evidence = f"{pause.by} paused the rollout: {pause.reason}{now}"
+    return Blocker(paused.code, "", pause.at_ms, evidence, (_RESUME,))
 
 
 def paused_by_takeover(pause: Hold, member: Member, rollout: Rollout) -> Blocker:
     """Return the blocker for a rollout whose node has undone its failed upgrade by itself (R43)."""
-    blocker = paused(pause)
-    action = (
-        f"fix what it reports, then: {blocker.action}; or give up: peerupgrade"
-        f" {abort_command(rollout)}"
-    )
-    evidence = f"{blocker.evidence}; {member.id} has {member.installed} installed again"
-    return replace(blocker, evidence=evidence, action=action, offers=Offer.RESUME | Offer.ROLLBACK)
+    blocker = paused(pause).noting(f"{member.id} has {member.installed} installed again")
+    ways = (fix("fix what {nodes} reports", member.id).before(_RESUME), give_up(rollout))
+    return replace(blocker, ways=ways)
 
 
 def paused_by_failures(pause: Hold, rollout: Rollout) -> Blocker:
     """Return the blocker for a rollout that has left out more nodes than it may."""
-    action = (
-        f"see the cause with peerupgrade history; to give up: peerupgrade {abort_command(rollout)};"
-        " to go on without the failed nodes: peerupgrade upgrade resume"
-    )
-    rollback = Offer.ROLLBACK if rollout.kind.can_be_rolled_back else Offer.NONE
-    return replace(paused(pause), action=action, offers=Offer.RESUME | rollback)
+    see, go_on = look("see the cause with peerupgrade history"), "go on without the failed nodes"
+    return replace(paused(pause), ways=(see, give_up(rollout), _RESUME.to(go_on)))
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
@@ -214,7 +209,7 @@ def preparing(rollout: Rollout, names: Sequence[str], left: int) -> Blocker:
         min(turn.at_ms for turn in orders),
         f"{orders[0].version} is being prepared on {names_in_prose(names)}"
         f"{rule if rollout.phase.goes_forward else ' for the rollback'}; nodes left: {left}",
-        f"wait; or leave a node out if it does not respond: peerupgrade upgrade skip {names[0]}",
+        (wait(), _skip(names[0]).only(If.LASTS)),
     )
 
 
@@ -234,7 +229,7 @@ def handover(master: str, since_ms: int, *, is_overdue: bool) -> Blocker:
         master,
         since_ms,
         f"{master} is next, and waits until another node is master",
-        check if is_overdue else "wait",
+        (fix(check) if is_overdue else wait(),),
         is_overdue=is_overdue,
     )
 
@@ -245,14 +240,10 @@ def turn_not_begun(turn: Turn, *, responds: bool) -> Blocker:
 
     `responds` says that the node is reachable, and was asked only a moment ago.
     """
-    name, action = turn.node, _WAIT if responds else f"start {turn.node} again"
+    name = turn.node
+    ways = (NO_ACTION,) if responds else (start(name), exclude(name))
     return Blocker(
-        turn_not_begun.code,
-        name,
-        turn.at_ms,
-        f"{name} is next, and has not begun",
-        action,
-        may_be_gone=not responds,
+        turn_not_begun.code, name, turn.at_ms, f"{name} is next, and has not begun", ways
     )
 
 
@@ -278,73 +269,51 @@ def turn_step(
         blocker = step_manual(member, progress)
     else:
         blocker = step_runs(member, progress, responds=responds)
-    evidence, health = blocker.evidence, member.health
+    health = member.health
     is_told = health is None or (health.note and health.note in progress.note)
     if stopped and progress.step is TurnStep.RETURN and health is not None and not is_told:
-        evidence += f"; by the newest probe it {health_text(health)}"
+        blocker = blocker.noting(f"by the newest probe it {health_text(health)}")
     if progress.is_abandoned(turn):
         returns = "goes back" if turn.restores else "returns with what it has"
-        evidence += f"; this upgrade was abandoned, and the node {returns}"
-    return blocker if evidence is blocker.evidence else replace(blocker, evidence=evidence)
+        blocker = blocker.noting(f"this upgrade was abandoned, and the node {returns}")
+    return blocker
 
 
 def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> Blocker:
     """Return the blocker for an upgraded node whose program is slow to start, or broken."""
-    name, code, remedy = member.id, step_runs.code, f"{_WAIT} if it starts slowly"
+    name, code, first = member.id, step_runs.code, wait("no action needed if it starts slowly")
     if health.state is HealthState.UNHEALTHY:
-        code, remedy = unhealthy_after.code, f"see: peerupgrade upgrade logs {name}"
+        code, first = unhealthy_after.code, look(f"see: {_logs(name)}")
     return Blocker(
         code,
         name,
         member.health_since_ms or member.changed_at_ms,
         f"{name} has {progress.version} installed, and waits for its program, which"
         f" {health_text(health)}",
-        f"{remedy}; or leave {name} out: peerupgrade upgrade skip {name}{_or_end(progress)}",
-        offers=Offer.SKIP | _rollback_offer(progress),
+        (first, _skip(name), *_or_end(progress)),
     )
 
 
-def _rollback_offer(progress: TurnProgress) -> Offer:
+def _or_end(progress: TurnProgress) -> Ways:
+    """Return the way to give up the rollout, unless the node is being rolled back already."""
+    if progress.is_restoring:
+        return ()
     changes_nothing = progress.kind.keeps_version or progress.step is TurnStep.PREPARE
-    return Offer.NONE if progress.is_restoring or changes_nothing else Offer.ROLLBACK
-
-
-def _or_end(progress: TurnProgress) -> str:
-    """Return the advice to abort the rollout; "" if the node is being rolled back already."""
-    if _rollback_offer(progress):
-        return "; or roll back all nodes: peerupgrade upgrade abort --rollback"
-    return "" if progress.is_restoring else "; or give up: peerupgrade upgrade abort"
+    return (_ABORT.to("give up") if changes_nothing else ROLL_BACK,)
 
 
 def _note(progress: TurnProgress) -> str:
     return f": {progress.note}" if progress.note else ""
 
 
-def _decide(name: str, progress: TurnProgress) -> tuple[str, Offer]:
-    """Return the choices after a step has stopped, as text and as commands."""
-    offers = Offer.RETRY | Offer.SKIP
+def _decide(name: str, progress: TurnProgress, first: Way) -> Ways:
+    """Return the choices after a step has stopped. `first` must precede a retry."""
+    retry = first.before(run(Act.RETRY, node=name))
     if progress.replaces_half and progress.step is TurnStep.INSTALL:
-        text = (
-            f"peerupgrade upgrade retry {name}; it stays out of service meanwhile, because it has"
-            f" half a release; or install {progress.version} on it by hand, restart its node, and:"
-            f" peerupgrade upgrade skip {name} --now"
-        )
-        return text, Offer.RETRY
+        return retry, install(progress.version, name).before(_skip(name, "--now"))
     if progress.is_undoing:
-        text = (
-            f"peerupgrade upgrade retry {name}; or accept that its next start may run"
-            f" {progress.before}: upgrade skip {name} --now"
-        )
-        return text, offers
-    text = f"peerupgrade upgrade retry {name}, or upgrade skip {name}{_or_end(progress)}"
-    if progress.step is TurnStep.VERIFY and _rollback_offer(progress):
-        text += (
-            f"; after a skip, or an abort without --rollback, {name} gets requests again if its"
-            " health probes pass"
-        )
-    elif progress.step in (TurnStep.RESTART, TurnStep.RETURN) and _rollback_offer(progress):
-        text += f"; after a skip, the next node gets {progress.version} even if {name} stays down"
-    return text, offers | _rollback_offer(progress)
+        return retry, _skip(name, "--now").to(f"accept that it may start {progress.before}")
+    return retry, _skip(name), *_or_end(progress)
 
 
 @reason("Wait.", Trait.MEMBER | Trait.IN_PROGRESS)
@@ -358,36 +327,32 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     if progress.kind.keeps_version:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
-    end = f"end the step and leave {name} out: peerupgrade upgrade skip {name} --now"
-    action = f"{_WAIT}; to {end}"
-    if not responds:
-        action = f"wait; or {end}; if {name} is unreachable, start it again"
-    since_ms = member.changed_at_ms
-    return Blocker(step_runs.code, name, since_ms, evidence, action, may_be_gone=not responds)
+    skip = _skip(name, "--now").to("end the step and leave {nodes} out")
+    ways = (NO_ACTION, skip) if responds else (wait(), skip, start(name), exclude(name))
+    return Blocker(step_runs.code, name, member.changed_at_ms, evidence, ways)
 
 
 def silent(step: Blocker, name: str) -> Blocker:
     """Mark the blocker of a running step as overdue, because its node has long been silent."""
-    then = step.action.replace(_WAIT, "wait")
-    action = f"check that {name} runs and can reach the store; if so, {then}"
-    return replace(step, action=action, is_overdue=True)
+    check = fix("check that {nodes} runs and can reach the store", name)
+    return replace(step, ways=(check, *step.ways[1:]), is_overdue=True)
 
 
 def not_restarted(member: Member, progress: TurnProgress, rollout: Rollout) -> Blocker:
     """Return the blocker for an embedded node that has not come back from its restart."""
     name, good = member.id, rollout.last_good or progress.before
     good = progress.version if progress.is_restoring else good
-    repair = f"install {good} on {name} by hand, and start it"
+    repair = install(good, name, words=f"install {good} on {{nodes}} by hand, and start it")
     if rollout.phase is not RolloutPhase.ROLLING_BACK and rollout.kind.can_be_rolled_back:
-        repair = f"run peerupgrade {abort_command(rollout)}, then {repair}"
+        repair = ROLL_BACK.before(repair)
+    slow = "read the log of {nodes}; if it only starts slowly, the rollout goes on by itself"
     return Blocker(
         member_down.code,
         name,
         member.seen_at_ms,
         f"{name} has not come back from its restart into {progress.version}, and nothing can roll"
         " it back, because its own program runs its steps",
-        f"read the log of {name}; if it only starts slowly, the rollout goes on by itself; if it"
-        f" crashes: {repair}; if its machine is gone for good, exclude it",
+        (look(slow, name), repair, exclude(name)),
         is_outage=True,
     )
 
@@ -396,37 +361,27 @@ def not_restarted(member: Member, progress: TurnProgress, rollout: Rollout) -> B
 def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade waits for an operator to install or restart by hand."""
     name, what = member.id, f"it has {progress.before}, and {progress.version} is to be installed"
-    do = (
-        f"install {progress.version} on {name} and start its program again;"
-        f" if {name} is an agent, then send it SIGHUP"
+    words = (
+        f"install {progress.version} on {{nodes}} and start its program again;"
+        " if it is an agent, then send it SIGHUP"
     )
+    do = install(progress.version, name, words=words)
     if progress.kind.keeps_version:
         what = "its program is to be restarted"
-        do = f"restart the program of {name}, and then its agent, if it has one"
+        do = start(name, words="restart the program of {nodes}, and then its agent, if it has one")
     evidence = f"{name} is drained and waits for an operator: {what}"
-    action = f"{do}; or: peerupgrade upgrade skip {name}"
-    return Blocker(
-        step_manual.code,
-        name,
-        member.changed_at_ms,
-        evidence,
-        action,
-        may_be_gone=True,
-        offers=Offer.SKIP,
-    )
+    ways = (do, _skip(name), exclude(name))
+    return Blocker(step_manual.code, name, member.changed_at_ms, evidence, ways)
 
 
 @reason("Fix the cause, then `peerupgrade upgrade retry NODE`.", Trait.STOPPED_STEP)
 def step_failed(member: Member, progress: TurnProgress) -> Blocker:
     """A step of a node's upgrade, such as install, has failed."""
     name = member.id
-    decide, offers = _decide(name, progress)
-    if progress.step is TurnStep.PREPARE:
-        decide = f"peerupgrade upgrade resume, for every node that failed; or: {decide}"
-        offers |= Offer.RESUME
-    evidence = f"{shown_step(progress.step)} failed on {name}{_note(progress)}"
-    action = f"fix what it reports (see `peerupgrade upgrade logs {name}`), then: {decide}"
-    return Blocker(step_failed.code, name, member.changed_at_ms, evidence, action, offers=offers)
+    repair = fix("fix what the step reports (see `peerupgrade upgrade logs {node}`)", name)
+    plural = f"{shown_step(progress.step)} failed on {{nodes}}{_note(progress)}"
+    evidence, ways = plural.replace("{nodes}", name, 1), _decide(name, progress, repair)
+    return Blocker(step_failed.code, name, member.changed_at_ms, evidence, ways, plural=plural)
 
 
 @reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP)
@@ -436,9 +391,8 @@ def step_unknown(member: Member, progress: TurnProgress) -> Blocker:
     evidence = (
         f"{shown_step(progress.step)} was interrupted on {name}, and its result is unknown{note}"
     )
-    decide, offers = _decide(name, progress)
-    action = f"check {name}; then repeat the step or leave the node out: {decide}"
-    return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, action, offers=offers)
+    ways = _decide(name, progress, fix("check {nodes}", name))
+    return Blocker(step_unknown.code, name, member.changed_at_ms, evidence, ways)
 
 
 @reason("Make its program healthy.", Trait.MEMBER)
@@ -450,24 +404,16 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     progress, name = member.turn_progress, member.id
     assert progress is not None
     why = _note(progress)
-    fix = "fix its program: the node is undrained by itself once that is healthy"
+    repair = "fix the program of {nodes}, which is undrained by itself once it is healthy"
     if progress.step is TurnStep.UNDRAIN:
         why = f": undrain has not succeeded, attempt {progress.attempt}{why}"
-        fix = (
+        repair = (
             "fix what it reports: undrain is repeated by itself, within 5 min, or at once if the"
-            f" agent of {name} is started again"
+            " agent of {nodes} is started again"
         )
-    if in_rollback:
-        fix += f"; or: peerupgrade upgrade skip {name}"
-    return Blocker(
-        drained.code,
-        name,
-        member.changed_at_ms,
-        f"{name} is still drained after its upgrade{why}",
-        fix,
-        may_be_gone=True,
-        offers=Offer.SKIP if in_rollback else Offer.NONE,
-    )
+    ways = (fix(repair, name), *([_skip(name)] if in_rollback else ()), exclude(name))
+    evidence = f"{name} is still drained after its upgrade{why}"
+    return Blocker(drained.code, name, member.changed_at_ms, evidence, ways)
 
 
 @reason("Roll back, or fix the cause and `peerupgrade restart`.", Trait.MEMBER)
@@ -475,24 +421,20 @@ def verify_failed(member: Member) -> Blocker:
     """A node has returned to service although its verify step has failed."""
     progress, name = member.turn_progress, member.id
     assert progress is not None
-    action = (
-        "roll out a release that works; or fix the cause, and verify again: peerupgrade restart"
-    )
+    again = fix("fix the cause on {nodes}", name).before(run(Act.RESTART).to("verify again"))
     return Blocker(
         verify_failed.code,
         name,
         member.changed_at_ms,
         f"{name} runs {member.installed}, whose verify step has failed: {progress.verify_failure}",
-        action,
+        (ROLL_OUT_FIX, again),
     )
 
 
 def _down(member: Member, evidence: str) -> Blocker:
-    name, since_ms = member.id, member.changed_at_ms
-    action = f"start {name} again; or: peerupgrade upgrade skip {name}"
-    return Blocker(
-        member_down.code, name, since_ms, evidence, action, may_be_gone=True, offers=Offer.SKIP
-    )
+    name = member.id
+    ways = (start(name), _skip(name), exclude(name))
+    return Blocker(member_down.code, name, member.changed_at_ms, evidence, ways)
 
 
 @reason("Start it.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
@@ -517,15 +459,14 @@ def unhealthy_before(
     member: Member, health: Health, *, is_last: bool = False, has_slot: bool = False
 ) -> Blocker:
     """A program was unhealthy before its upgrade."""
+    name = member.id
+    ways: Ways = (wait("wait: if it does not recover, it is upgraded before the others"),)
     if has_slot:
-        action = f"fix it; or leave it to the rollout: peerupgrade slot return {member.id} --unused"
+        ways = (_repair(name), _return_slot(name).to("leave it to the rollout"))
     elif is_last:
-        action = "fix it; or remove its label upgrade=last, so that it goes first"
-    else:
-        action = "wait: if it does not recover, it is upgraded before the others"
-    action += f"; or: peerupgrade upgrade skip {member.id}"
-    blocker = _unhealthy(unhealthy_before.code, member, health, f"has {member.installed}", action)
-    return replace(blocker, advises_waiting=not (is_last or has_slot), offers=Offer.SKIP)
+        ways = (_repair(name), fix("remove its label upgrade=last, so that it goes first"))
+    how = f"has {member.installed}"
+    return _unhealthy(unhealthy_before.code, member, health, how, (*ways, _skip(name)))
 
 
 @reason(
@@ -534,20 +475,16 @@ def unhealthy_before(
 )
 def unhealthy_after(member: Member, health: Health, rollout: Rollout) -> Blocker:
     """A program became unhealthy after its upgrade."""
-    how = rollout.result_text(member.installed)
-    return _with_choices(_unhealthy(unhealthy_after.code, member, health, how, "fix it"), rollout)
+    how, ways = rollout.result_text(member.installed), _choices(_repair(member.id), rollout)
+    return _unhealthy(unhealthy_after.code, member, health, how, ways)
 
 
 def disturbed_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     """Return the blocker for an upgraded member that fails most requests, or keeps crashing."""
-    action = f"see its log; to give up: peerupgrade {abort_command(rollout)}"
-    offers = Offer.ROLLBACK | Offer.SKIP
-    if rollout.pause is not None and rollout.pause.by == member.id:
-        action += f"; if {rollout.version} is not the cause: peerupgrade upgrade resume"
-        offers |= Offer.RESUME
-    action += f"; or: upgrade skip {member.id}"
-    since_ms = member.health_since_ms
-    return Blocker(unhealthy_after.code, member.id, since_ms, why, action, offers=offers)
+    name = member.id
+    see = look("see the log of {nodes}", name)
+    ways = (see, give_up(rollout), _RESUME.only(If.TRUSTED), _skip(name))
+    return Blocker(unhealthy_after.code, name, member.health_since_ms, why, ways)
 
 
 def bystander_text(member: Member, rollout: Rollout, disturbed: Mapping[str, str]) -> str:
@@ -566,39 +503,32 @@ def bystander_text(member: Member, rollout: Rollout, disturbed: Mapping[str, str
 )
 def unhealthy_beside(member: Member, rollout: Rollout, disturbed: Mapping[str, str]) -> Blocker:
     """A program with the old release became unhealthy beside the new one."""
-    action = (
-        f"if {rollout.version} writes or sends what {member.installed} cannot read, roll it back:"
-        " peerupgrade upgrade abort --rollback"
+    ways = (
+        ROLL_BACK.to(
+            f"remove {rollout.version}, which may write what {member.installed} cannot read"
+        ),
+        _RESUME.to(f"upgrade {member.id} next"),
+        _skip(member.id),
     )
-    offers = Offer.ROLLBACK | Offer.SKIP
-    if rollout.pause is not None:
-        action += f"; or upgrade {member.id} next: upgrade resume"
-        offers |= Offer.RESUME
-    action += f"; or leave it out: upgrade skip {member.id}"
     evidence, since_ms = bystander_text(member, rollout, disturbed), member.health_since_ms
-    return Blocker(unhealthy_beside.code, member.id, since_ms, evidence, action, offers=offers)
+    return Blocker(unhealthy_beside.code, member.id, since_ms, evidence, ways)
 
 
 def unhealthy_in_turn(unhealthy: Blocker, rollout: Rollout) -> Blocker:
     """Return a member's blocker about its health, if the rollout cannot judge it during a turn."""
     nodes = names_in_prose([turn.node for turn in rollout.turns])
-    evidence = (
-        f"{unhealthy.evidence}; the rollout waits for {nodes}, because some programs are unhealthy"
-        " whenever a peer is down"
-    )
-    action = (
-        f"if yours is not, or if clients get errors from {rollout.version}, end the outage:"
-        f" peerupgrade {abort_command(rollout)} --now; otherwise wait"
-    )
-    return replace(
-        unhealthy, evidence=evidence, action=action, offers=Offer.ROLLBACK, is_outage=True
-    )
+    why = f"the rollout waits for {nodes}, as some programs are unhealthy whenever a peer is down"
+    ways = (wait().only(If.TRUSTED), run(Act.ROLLBACK, "--now").to("end the outage"))
+    return replace(unhealthy.noting(why), ways=ways, is_outage=True)
 
 
-def _unhealthy(code: Code, member: Member, health: Health, how: str, action: str) -> Blocker:
+def _repair(name: str) -> Way:
+    return fix("fix the program of {nodes}", name)
+
+
+def _unhealthy(code: Code, member: Member, health: Health, how: str, ways: Ways) -> Blocker:
     evidence = f"{member.id} {how}, and {health_text(health)}"
-    since_ms = member.health_since_ms or member.changed_at_ms
-    return Blocker(code, member.id, since_ms, evidence, action)
+    return Blocker(code, member.id, member.health_since_ms or member.changed_at_ms, evidence, ways)
 
 
 def sampling(unhealthy: Blocker) -> Blocker:
@@ -607,7 +537,7 @@ def sampling(unhealthy: Blocker) -> Blocker:
     It is used while values such as the error rate have not been measured often enough to judge,
     while too few probes have failed for a verdict, and while a program warms up.
     """
-    return replace(unhealthy, action=_WAIT, is_passing=True)
+    return replace(unhealthy, ways=(NO_ACTION,), is_passing=True)
 
 
 def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
@@ -616,32 +546,18 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     `why` is the text that describes the problem to operators.
     """
     assert rollout.pause is not None
-    blocker = Blocker(
-        unhealthy_after.code,
-        member.id,
-        rollout.pause.at_ms,
-        why,
-        f"start {member.id} again",
-        may_be_gone=True,
-    )
-    return _with_choices(blocker, rollout)
+    ways = (*_choices(start(member.id), rollout), exclude(member.id))
+    return Blocker(unhealthy_after.code, member.id, rollout.pause.at_ms, why, ways)
 
 
-def abort_command(rollout: Rollout) -> str:
-    """Return the command with which an operator gives up this rollout."""
-    return "upgrade abort --rollback" if rollout.kind.can_be_rolled_back else "upgrade abort"
-
-
-def _with_choices(repair: Blocker, rollout: Rollout) -> Blocker:
+def _choices(repair: Way, rollout: Rollout) -> Ways:
     """Extend the advice to repair an upgraded member by the commands that end the wait."""
-    action, offers = repair.action, Offer.SKIP
-    if rollout.pause is not None:
-        action += ", then: peerupgrade upgrade resume"
-        offers |= Offer.RESUME
-    if rollout.kind.can_be_rolled_back:
-        offers |= Offer.ROLLBACK
-    action += f"; or: peerupgrade upgrade skip {repair.subject}, or {abort_command(rollout)}"
-    return replace(repair, action=action, offers=offers)
+    first = repair.before(_RESUME) if rollout.pause is not None else repair
+    return first, _skip(repair.nodes[0]), give_up(rollout)
+
+
+def _wait_until(until_ms: int, now_ms: int) -> Way:
+    return wait(f"wait {max(0, until_ms - now_ms) / 1000:.0f} s")
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
@@ -654,7 +570,7 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
         until_ms - soak_ms,
         f"nodes that {rollout.mark} must run for {soak_ms / 1000:g} s before the next one is"
         " drained",
-        f"wait {(until_ms - now_ms) / 1000:.0f} s; or: peerupgrade upgrade change --soak 0s",
+        (_wait_until(until_ms, now_ms), _change("--soak", "0s")),
     )
 
 
@@ -669,8 +585,7 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
         "",
         rollout.turn_ended_at_ms,
         f"{rollout.count_text(upgraded, 'node')}, and must run for a while before others get it",
-        f"wait {(until_ms - now_ms) / 1000:.0f} s; or go on now: peerupgrade upgrade resume",
-        offers=Offer.RESUME,
+        (_wait_until(until_ms, now_ms), _RESUME.to("go on now")),
     )
 
 
@@ -682,7 +597,7 @@ def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
         "",
         until_ms - rollout.strategy.bake_ms,
         f"{_bake_text(rollout)}; until then they can be rolled back",
-        f"wait {(until_ms - now_ms) / 1000:.0f} s; or: peerupgrade bake end",
+        (_wait_until(until_ms, now_ms), run(Act.END_BAKE)),
     )
 
 
@@ -702,8 +617,7 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
         probation.began_at_ms,
         f"the provisional behaviour of {probation.version} is on; until the acting version rises,"
         " it can be taken back",
-        f"wait {max(0, until_ms - now_ms) / 1000:.0f} s; to take it back: peerupgrade upgrade"
-        " pause --reason errors",
+        (_wait_until(until_ms, now_ms), run(Act.PAUSE, "--reason", "errors").to("take it back")),
     )
 
 
@@ -714,24 +628,23 @@ def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
     `begins_ms` is when nodes may next be upgraded.
     """
     windows, not_before = rollout.strategy.windows, rollout.strategy.not_before
-    when, change, since_ms = [], "peerupgrade upgrade change", rollout.started_at_ms
+    when, change, since_ms = [], [], rollout.started_at_ms
     if not_before:
         when.append(f"from {not_before} on")
-        change += ' --not-before ""'
+        change += ["--not-before", '""']
     if windows:
         when.append(f"within {with_zones(windows)}")
-        change += f" --window {ALWAYS}"
+        change += ["--window", ALWAYS]
     if opens_at_ms(windows, now_ms) > now_ms:
         since_ms = max(since_ms, closed_at_ms(windows, now_ms))
     zone = first_zone(windows) if windows else not_before.rpartition(" ")[2]
-    return Blocker(
-        window_closed.code,
-        "",
-        since_ms,
-        f"nodes are upgraded only {', '.join(when)}",
-        f"wait until {local_time(begins_ms, zone)}, in {(begins_ms - now_ms) / 3_600_000:.1f} h;"
-        f" or: {change}",
-    )
+    until = f"wait until {local_time(begins_ms, zone)}, in {(begins_ms - now_ms) / 3_600_000:.1f} h"
+    evidence = f"nodes are upgraded only {', '.join(when)}"
+    return Blocker(window_closed.code, "", since_ms, evidence, (wait(until), _change(*change)))
+
+
+def _return_slot(name: str, option: str = "--unused") -> Way:
+    return run(Act.RETURN_SLOT, option, node=name).only(If.FINISHED)
 
 
 def in_maintenance(slot: Slot) -> Blocker:
@@ -741,9 +654,7 @@ def in_maintenance(slot: Slot) -> Blocker:
         slot.id,
         slot.at_ms,
         f"{slot.id} has a slot of {slot.by}, and gets its turn once that is returned",
-        f"when {slot.by} has finished: peerupgrade slot return {slot.id}; if the node was never"
-        f" down: peerupgrade slot return {slot.id} --unused; or: upgrade skip {slot.id}",
-        offers=Offer.SKIP,
+        (_return_slot(slot.id), _skip(slot.id)),
     )
 
 
@@ -759,7 +670,7 @@ def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
         slot.id,
         slot.at_ms,
         f"{slot.id} has a slot of {slot.by} that holds the rollout, although the node {state}",
-        f"check that {slot.by} has finished, then: peerupgrade slot return {slot.id} {option}",
+        (_return_slot(slot.id, option),),
         is_overdue=True,
     )
 
@@ -768,31 +679,27 @@ def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     "Wait, or return a forgotten slot: `peerupgrade slot return NODE --unused`.", Trait.EXPECTED
 )
 def budget_spent(
-    member: Member, budget: int, down: Sequence[str], slots: Sequence[str], since_ms: int
+    member: Member, budget: int, down: Mapping[str, str], slots: Sequence[str], since_ms: int
 ) -> Blocker:
     """Other nodes are down or have the slots.
 
     Args:
         member: The member that is next.
         budget: How many members may be down.
-        down: A text such as "n1 is down" for each member that counts.
+        down: A text such as "is down" for each member that counts.
         slots: The members that are up, and count only because a tool has their slot.
         since_ms: When the last of them went down.
     """
-    remedies = []
-    if len(slots) < len(down):
-        remedies.append("start what is down, or exclude it if it is gone for good")
-    if slots:
-        give_back = f"peerupgrade slot return {slots[0]} --unused"
-        remedies.append(f"return slots that are not needed: {give_back}")
-    change = f"peerupgrade upgrade change --budget {len(down) + 1}"
-    remedies.append(f"raise the --budget, in a running rollout with: {change}")
+    ways = [_return_slot(name) for name in slots[:1]]
+    if dead := tuple(sorted(down.keys() - slots)):
+        ways[:0] = start(*dead), exclude(*dead)
+    states = join_names([f"{name} {state}" for name, state in down.items()])
     return Blocker(
         budget_spent.code,
         member.id,
         since_ms,
-        f"{member.id} is next, and at most {budget} may be down at once: {join_names(down)}",
-        "; or ".join(remedies),
+        f"{member.id} is next, and at most {budget} may be down at once: {states}",
+        (*ways, _change("--budget", len(down) + 1)),
     )
 
 
@@ -802,8 +709,8 @@ def nothing_to_do(version: Version, skipped: Sequence[str]) -> Blocker:
 
     `skipped` names the members that lack the version, and are left out of the plan.
     """
-    evidence, remedy = f"every node has {version} or newer", "plan a newer version"
+    evidence, words = f"every node has {version} or newer", "plan a newer version"
     if skipped:
         evidence = f"every node that lacks {version} is skipped: {join_names(skipped)}"
-        remedy = "skip fewer nodes"
-    return Blocker(nothing_to_do.code, "", 0, evidence, remedy)
+        words = "skip fewer nodes"
+    return Blocker(nothing_to_do.code, "", 0, evidence, (fix(words),))

@@ -40,12 +40,13 @@ from peerupgrade.core.model.snapshot import (
     is_formed,
 )
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import Refusal, in_words
 from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgrade
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.raising.undisturbed import blamed_members
-from peerupgrade.core.reasons.rollout_reasons import abort_command, how_to_end, in_progress
+from peerupgrade.core.reasons.rollout_reasons import give_up, in_progress, ways_to_end
 from peerupgrade.core.refusals import ephemeral_error, version_message
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.bystanders import excuse, failed_bystanders, overrule_disturbances
@@ -306,12 +307,10 @@ def _check_no_downgrade(record: ClusterRecord) -> None:
 def _check_idle(record: ClusterRecord) -> None:
     _check_no_downgrade(record)
     if (rollout := record.rollout) is not None:
-        is_rollback = rollout.phase is RolloutPhase.ROLLING_BACK
-        is_waiting = is_rollback and not rollout.turns and rollout.pause is None
         raise RefusedError(
             in_progress(rollout),
             rule=Rule.ROLLOUT_UNDER_WAY,
-            hint=how_to_end(rollout) + (f"; {_ASK_WHY}" if is_waiting else ""),
+            hint=in_words(ways_to_end(rollout)),
         )
 
 
@@ -445,8 +444,8 @@ def _check_supported(
         return
     rule = decide_admission(record, version, known, is_member=True).rule
     if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):  # mutant: turn serve
-        message, hint = version_message(rule, record, f"a node with {version}", version, known)
-        raise RefusedError(message, rule=rule, hint=hint)
+        message, way = version_message(rule, record, f"a node with {version}", version, known)
+        raise Refusal(message, rule, way)
 
 
 def _change(
@@ -603,7 +602,7 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
         raise RefusedError(
             why,
             rule=Rule.UNHEALTHY,
-            hint=f"fix it, or: peerupgrade upgrade skip {member.id}, or {abort_command(rollout)}",
+            hint=f"fix it, or: upgrade skip {member.id}; or, {in_words([give_up(rollout)])}",
         )
     if paused_by in bystanders:
         rollout = excuse(rollout, bystanders)  # the operator has chosen to upgrade them

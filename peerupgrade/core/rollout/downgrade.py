@@ -27,6 +27,7 @@ from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import in_words
 from peerupgrade.core.raising.downgrade import (
     Obstacle,
     RequestDowngrade,
@@ -36,7 +37,7 @@ from peerupgrade.core.raising.downgrade import (
     requested_obstacles,
 )
 from peerupgrade.core.raising.level import require_level
-from peerupgrade.core.reasons.rollout_reasons import abort_command, in_progress
+from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
 from peerupgrade.core.refusals import ephemeral_text
 from peerupgrade.core.rollout.changes import changes_of, check_has_effect, leave_out
 from peerupgrade.core.rollout.members import are_all_left_alone, takes_part
@@ -131,7 +132,7 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
     if record is None or record.acting is None or not snapshot.verified:
         return obstacles(snapshot, version)
     if record.rollout is not None:
-        remedy = f"wait for its end; or end it: peerupgrade {abort_command(record.rollout)}"
+        remedy = in_words(ways_to_end(record.rollout))
         return [Obstacle(Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedy)]
     hindrances = requested_obstacles(record)
     if not hindrances and version < record.acting:

@@ -13,42 +13,48 @@ from msgspec.structs import replace
 
 from peerupgrade.core.calendar.windows import ALWAYS
 from peerupgrade.core.data.progress import format_version
-from peerupgrade.core.model.rollout_options import Changes
+from peerupgrade.core.messages.requests import (
+    SetBake,
+    SetDowngrade,
+    SetFreezes,
+    SetRepartition,
+    SetRollout,
+)
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.ways import A_WORKING_RELEASE, ASK_WHY, Act, Refusal, Way, Ways
 from peerupgrade.core.raising.freezes import RemoveFreeze
-from peerupgrade.core.reasons.ways import A_WORKING_RELEASE, ASK_WHY, Act, Refusal, Way, Ways
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.errors import RefusedError, UnknownMemberError
 
-_CHANGES: dict[str, Changes] = {
-    "--canary": {"canary": 0},
-    "--bake": {"bake_ms": 0},
-    "--soak": {"soak_ms": 0},
-    "--probation": {"probation_ms": 0},
-    "--not-before": {"not_before": ""},
-    "--window": {"windows": (ALWAYS,)},
+CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
+_CHANGES: dict[str, tuple[str, object]] = {
+    "--canary": ("canary", 0),
+    "--bake": ("bake_ms", 0),
+    "--soak": ("soak_ms", 0),
+    "--probation": ("probation_ms", 0),
+    "--not-before": ("not_before", ""),
+    "--window": ("windows", (ALWAYS,)),
 }
 
 
 def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | None:
     """Return the command that a way for one node stands for; None if other rules decide on it."""
-    node, now = "".join(way.nodes), "--now" in way.arguments
-    first = "".join(way.arguments[:1])
-    match way.act:
-        case Act.ROLLBACK | Act.ROLL_OUT:
-            version = format_version(scheme, first) if first != A_WORKING_RELEASE else None
-            if version is None or way.act == Act.ROLL_OUT:
-                return version and commands.StartRollout(version, by)
-            return StartDowngrade(version, by, now=now)
-        case Act.CHANGE if first == "--budget":
-            return commands.ChangeRollout({"budget": int(way.arguments[1])}, by)
-        case Act.CHANGE:
-            changes = (_CHANGES[option].items() for option in way.arguments[::2])
-            return commands.ChangeRollout(dict(item for one in changes for item in one), by)
-    return {
+    node, now, first = "".join(way.nodes), "--now" in way.arguments, "".join(way.arguments[:1])
+    if way.act in (Act.ROLLBACK, Act.ROLL_OUT):
+        version = format_version(scheme, first) if first != A_WORKING_RELEASE else None
+        if version is None:
+            return None
+        if way.act == Act.ROLL_OUT:
+            return commands.StartRollout(version, by)
+        return StartDowngrade(version, by, now=now)
+    if way.act == Act.CHANGE and first == "--budget":
+        return commands.ChangeRollout({"budget": int(way.arguments[1])}, by)
+    if way.act == Act.CHANGE:
+        return commands.ChangeRollout(dict(map(_CHANGES.__getitem__, way.arguments[::2])), by)
+    known: dict[str, commands.OperatorCommand] = {
         Act.RETRY: commands.RetryNode(node, by),
         Act.SKIP: commands.SkipNode(node, by, now=now),
         Act.RESUME: commands.ResumeRollout(by),
@@ -57,7 +63,8 @@ def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | Non
         Act.RESTART: commands.StartTask("restart", by),
         Act.END_BAKE: EndBake(by),
         Act.UNFREEZE: RemoveFreeze(first.strip("'"), by),
-    }.get(way.act)
+    }
+    return known.get(way.act)
 
 
 class Offers:
@@ -90,6 +97,11 @@ class Offers:
             return None  # mutant: R79
         return way
 
-    def refusal(self, refused: Refusal) -> Refusal:
-        """Return a refusal without the commands that would be refused, too."""
-        return Refusal(refused.message, refused.rule, *self.of(refused.ways) or (ASK_WHY,))
+
+def carry_out(snapshot: Snapshot, command: commands.OperatorCommand) -> CommandRequest:
+    """Do what `apply_command` does, but let a refusal offer only commands that are accepted."""
+    try:
+        return commands.apply_command(snapshot, command)
+    except Refusal as refused:
+        ways = Offers(snapshot).of(refused.ways) or (ASK_WHY,)
+        raise Refusal(refused.message, refused.rule, *ways) from None

@@ -54,13 +54,13 @@ def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
 
 
 def rollback_target(snapshot: FormedSnapshot) -> Version | None:
-    """Return the release to which `peerupgrade rollback` leads by default; None if none is known."""
+    """Return the release to which `peerupgrade rollback` leads by default, or None."""
     record = snapshot.record
     if record.rollout is not None:
         return good_release(record, with_last_good(snapshot, record.rollout))
     if any(member.installed > record.acting for member in snapshot.members.values()):
         last = record.rollout_end
-        return max(record.acting, last and last.last_good or record.acting)
+        return max(record.acting, (last and last.last_good) or record.acting)
     return None
 
 

@@ -266,10 +266,10 @@ class NodeConditions:
     def _below_acting_error(self) -> RefusedError:
         membership = self._core.membership
         config, rule = membership.config, membership.rule
-        message, hint = version_message(
+        message, way = version_message(
             rule, membership.newest_record, f"node {config.id!r}", config.installed, config.lowest
         )
-        return RefusedError(message, rule=rule, hint=hint)
+        return RefusedError(message, rule=rule, hint=way.words)
 
     async def _snapshot(self) -> Snapshot | None:
         reply = await self._ports.store.call(ReadSnapshot())

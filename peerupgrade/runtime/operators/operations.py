@@ -19,21 +19,13 @@ from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.explain.lease_evidence import with_lease_evidence
-from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
 from peerupgrade.core.explain.node_status import NodeStatus, local_blockers, node_status
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
-from peerupgrade.core.explain.why import (
-    find_blockers,
-    merge_blockers,
-    with_consistent_advice,
-    without_false_alarms,
-)
+from peerupgrade.core.explain.why import explain
 from peerupgrade.core.gossip.view import GossipView, observe
 from peerupgrade.core.liveness.roll_call import RollCall
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, judge
-from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import replies
 from peerupgrade.core.messages.inputs import Resign, SetAway
 from peerupgrade.core.messages.requests import (
@@ -49,12 +41,13 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible, latest_scheme, parse_scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import start
 from peerupgrade.core.node import NodeCore
-from peerupgrade.core.reasons import cluster_reasons, node_reasons, rollout_reasons
+from peerupgrade.core.reasons import node_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.reasons.member_reasons import suspended
 from peerupgrade.core.refusals import refusal_error, unverified_error
-from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
+from peerupgrade.core.rollout.commands import OperatorCommand
+from peerupgrade.core.rollout.offers import carry_out
 from peerupgrade.errors import (
     ConfigError,
     PeerUpgradeError,
@@ -246,33 +239,10 @@ class Operations:
         now_ms: int,
     ) -> ClusterReport:
         blockers = self._local_blockers(failure, live, now_ms)
-        gossip, liveness = self.gossip(), ALL_ALIVE
-        if snapshot is not None:
-            liveness = self._judge(snapshot, now_ms, failure)
-            if not self.core.config.joins:
-                blockers = _for_visitor(blockers, snapshot)
-            cluster_blockers = find_blockers(snapshot, now_ms, liveness)
-            if failure is not None and failure.refused:  # it may refuse further nodes, too
-                cluster_blockers = [
-                    blocker
-                    for blocker in cluster_blockers
-                    if blocker.code is not cluster_reasons.forming.code
-                ]
-            is_forming = any(
-                blocker.code is cluster_reasons.forming.code for blocker in cluster_blockers
-            )
-            if is_forming and self.core.membership.rule == Rule.FORMING:  # the same cause
-                blockers = [blocker for blocker in blockers if blocker.code is not suspended.code]
-            cluster_blockers = with_missing_members(
-                cluster_blockers, snapshot, liveness, gossip, now_ms
-            )
-            blockers = merge_blockers(
-                with_lease_evidence(cluster_blockers, snapshot, now_ms),
-                blockers,
-                is_in_turn=self._is_in_turn(snapshot),
-            )
-        blockers = with_signs_of_life(blockers, snapshot, liveness, gossip)
-        blockers = with_consistent_advice(without_false_alarms(blockers, now_ms))
+        liveness = self._judge(snapshot, now_ms, failure) if snapshot is not None else ALL_ALIVE
+        if snapshot is not None and not self.core.config.joins:
+            blockers = _for_visitor(blockers, snapshot)
+        blockers = explain(snapshot, now_ms, liveness, self.gossip(), blockers)
         note = masked(_store_note(failure, live))
         return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms, liveness)
 
@@ -300,13 +270,6 @@ class Operations:
                 return snapshot, liveness
             await asyncio.sleep(next_s - clock.now_s())
             snapshot = await self._snapshot()
-
-    def _is_in_turn(self, snapshot: Snapshot) -> bool:
-        """True if this node is out of service because it is its turn to be upgraded."""
-        status, record = self.status(), snapshot.record
-        rollout = record.rollout if record is not None else None
-        has_turn = rollout is not None and rollout.turn_of(status.name) is not None
-        return has_turn and status.state is NodeState.AWAY
 
     def _local_blockers(
         self, failure: replies.Failed | None, live: bool, now_ms: int
@@ -489,7 +452,7 @@ class Operations:
             snapshot = await self._snapshot()
             if not snapshot.verified:
                 raise unverified_error()
-            request = apply_command(snapshot, command)
+            request = carry_out(snapshot, command)
             reply = await self.ports.store.call(request)
             if not isinstance(reply, replies.Conflict):
                 return self._accepted(request, reply)
@@ -637,11 +600,11 @@ def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
         if blocker.code is not node_reasons.no_master.code:
             corrected.append(blocker)
         elif snapshot.members:
-            action = f"if no node runs, start one; otherwise {blocker.action}"
+            ways = (start(words="start a node, if none runs"), *blocker.ways)
             evidence = blocker.evidence
             if all(member.has_lease_ended(snapshot.now_ms) for member in snapshot.members.values()):
                 evidence = "there is no master, and the leases of all members have ended"
-            corrected.append(replace(blocker, evidence=evidence, action=action))
+            corrected.append(replace(blocker, evidence=evidence, ways=ways))
     return corrected
 
 

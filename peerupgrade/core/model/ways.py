@@ -59,6 +59,7 @@ class If(StrEnum):
     GONE = "if {nodes} {is} gone for good"
     STOPPED = "if {nodes} {is} gone for good, and no program there is still serving"
     TRUSTED = "if the release is not at fault"
+    DISPENSABLE = "if its work is done, or can be left to a newer release"
     FINISHED = "once the owner of the slot has finished"
 
 
@@ -69,7 +70,8 @@ class Way(Struct, frozen=True, omit_defaults=True, gc=False):
         act: The name of a command, or else `wait`, `look`, `start`, `install` or `fix`.
         nodes: The nodes that it concerns.
         arguments: The other arguments of a command, quoted for a shell; or the release to install.
-        words: How an act that is no command is printed. `{nodes}` stands for the nodes.
+        words: How an act that is no command is printed. `{nodes}` stands for the nodes, and
+            `{node}` for the first of them.
         condition: What the operator must check first.
         purpose: What it achieves, such as "to give up".
         then: What must follow it.
@@ -134,16 +136,17 @@ def run(act: Act, *arguments: object, node: str = "") -> Way:
     return Way(act, (node,) if node else (), tuple(map(str, arguments)))
 
 
-def exclude(node: str) -> Way:
-    """Return the advice to exclude a node that may be gone for good."""
-    return run(Act.EXCLUDE, "--confirm-stopped", "--reason", "gone", node=node).only(If.GONE)
+def exclude(*nodes: str) -> Way:
+    """Return the advice to exclude nodes that may be gone for good."""
+    return Way(Act.EXCLUDE, nodes, ("--confirm-stopped", "--reason", "gone"), condition=If.GONE)
 
 
 NO_ACTION = wait("no action needed")
 ASK_WHY = look("peerupgrade why shows what the cluster waits for")
 ROLL_BACK = run(Act.ROLLBACK).to("go back")  # its version is added when it is offered
 ROLL_OUT_FIX = run(Act.ROLL_OUT, A_WORKING_RELEASE).to("roll out a release that works")
-_TAKE_SEVERAL = (Act.RETRY, Act.SKIP)
+DEPLOY_FIX = install(A_WORKING_RELEASE, words="deploy a working release everywhere")
+_TAKE_SEVERAL = (Act.RETRY, Act.SKIP, Act.EXCLUDE)
 
 
 def in_words(ways: Iterable[Way]) -> str:
@@ -153,6 +156,8 @@ def in_words(ways: Iterable[Way]) -> str:
         words = _words(way)
         if text and way.condition == If.LASTS:
             text += "; "
+        elif text and (way.condition or way.purpose):
+            text += "; or, "
         elif text:
             text += "; or: " if words.startswith("peerupgrade ") else "; or "
         text += words
@@ -170,7 +175,7 @@ def _words(way: Way) -> str:
     if lead := ", ".join(filter(None, (way.condition, way.purpose))):
         text = f"{lead}: {text}"
     if names:
-        text = text.replace("{nodes}", names_in_prose(names))
+        text = text.replace("{nodes}", names_in_prose(names)).replace("{node}", names[0])
         text = text.replace("{is}", "is" if len(names) == 1 else "are")
     for following in map(_words, way.then):
         text += f", then{':' if following.startswith('peerupgrade ') else ''} {following}"
