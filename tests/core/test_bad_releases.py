@@ -279,6 +279,46 @@ def test_a_rollback_goes_on_while_the_release_breaks_the_restored_nodes(last, an
     assert bool(decision and decision.record.rollout.turns[0].abandoned) != another_serves
 
 
+def after_failed_return(own, *others, **changes):
+    """Return what the master does about "a", which has gone back and was not healthy in time."""
+    work = at(TurnStep.RETURN, TurnState.FAILED, version=V("1.0"), before=V("2.0"))
+    turns = [turn(version=V("1.0"), restores=True), *(turn(one.id, id="3.11") for one in others)]
+    back = rollout(*turns, excused=(), **changes)
+    shown = view(member("a", turn_progress=work, health=own), *others, rollout=back)
+    return lambda *down: outcome_of(rollout_decision(shown, NOW_MS, (), are_down(down)))
+
+
+def outcome_of(decision):
+    if decision is None:
+        return "nothing"
+    return "goes on" if decision.record.rollout.turns[0].abandoned else "pause"
+
+
+WAYS_BACK = [{"rollback": True}, {"rolling_back": ("a",), "skipped": ("a",)}]
+
+
+@pytest.mark.parametrize("way", WAYS_BACK)
+def test_a_restored_node_is_not_blamed_while_the_release_fails_on_a_node_in_its_turn(way):
+    def beside_one_with(version, its_health):
+        work = at(TurnStep.RETURN, turn="3.11")
+        other = member("b", version, turn_progress=work, health=its_health)
+        return after_failed_return(health(), other, **way)
+
+    assert beside_one_with("2.0", health())() == "goes on"
+    assert beside_one_with("2.0", health())("b") == "pause"  # a dead host breaks nothing
+    assert beside_one_with("1.0", health())() == "pause"
+    assert beside_one_with("2.0", HEALTHY)() == ("goes on" if "rollback" in way else "pause")
+
+
+@pytest.mark.parametrize("way", WAYS_BACK)
+def test_a_restored_node_that_has_recovered_since_its_failure_pauses_nothing(way):
+    assert after_failed_return(HEALTHY, **way)() == "goes on"
+    assert after_failed_return(HEALTHY, **way)("a") == "pause"
+    for in_doubt in (health(), UNKNOWN, FAILED_ONCE):
+        assert after_failed_return(in_doubt, **way)() == "pause"
+    assert after_failed_return(HEALTHY, pause=Hold("a", "why", 1), **way)() == "nothing"
+
+
 # --- waiting --------------------------------------------------------------------------------------
 
 

@@ -12,7 +12,7 @@ from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
-from peerupgrade.core.model.service import is_unhealthy
+from peerupgrade.core.model.service import Service, is_in_doubt, is_unhealthy, service_of
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.raising.undisturbed import blamed_members
@@ -34,8 +34,10 @@ from peerupgrade.core.rollout.decisions import changed, paused_by
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
     failed_after_upgrade,
+    goes_back,
     is_rolling_back,
     names_in_maintenance,
+    running_turns,
     upgraded_names,
 )
 from peerupgrade.core.rollout.preparation import is_available
@@ -176,13 +178,17 @@ def _go_on_going_back(
     drained, and gets work again by itself once it is healthy. That is done only to make way for a
     repair, and only after the node has had its usual time to start, because it may be needed for a
     quorum.
+
+    Nor does its failure pause the rollout while the bad release is on a node in its turn, such as a
+    host that has died in its upgrade and returned, or once the node has recovered.
     """
     record = snapshot.record
     rollout = record.rollout
     waiting = next_repairs(snapshot, liveness)
     following = map(snapshot.members.__getitem__, waiting - names_in_maintenance(snapshot))
-    if rollout.pause or not any(is_available(record, member, liveness) for member in following):
+    if rollout.pause:
         return None
+    makes_way = any(is_available(record, member, liveness) for member in following)
     for turn in rollout.turns:
         member = snapshot.members.get(turn.node)
         progress = turn_progress(member, turn)
@@ -190,14 +196,31 @@ def _go_on_going_back(
             continue
         has_failed = is_stopped(progress, turn) and progress.state is TurnState.FAILED
         stays_unhealthy = is_unhealthy(member) and now_ms >= returns_until_ms(record, member)
-        # mutant: R65 back
-        if (has_failed and progress.step in _TRY_RELEASE) or (
-            stays_unhealthy and progress.step is TurnStep.RETURN and not progress.is_over
+        returns = progress.step is TurnStep.RETURN and not progress.is_over
+        is_well = service_of(record, member) is Service.DRAINED and not is_in_doubt(member)
+        if has_failed and returns and is_well and liveness.is_alive(turn.node):  # mutant: R64 well
+            why = f"{turn.node} works with {progress.version} after all"
+        elif (  # mutant: R65 back
+            (makes_way or _is_release_in_turn(snapshot, turn, liveness))
+            if has_failed and progress.step in _TRY_RELEASE
+            else makes_way and stays_unhealthy and returns
         ):
-            going_on = replace_turn(rollout, abandon_turn(turn))
             why = f"{turn.node} does not work with {progress.version} yet, so the next node follows"
-            return changed(DecisionKind.ROLLOUT_ADJUSTED, record, going_on, why)
+        else:
+            continue
+        going_on = replace_turn(rollout, abandon_turn(turn))
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, going_on, why)
     return None
+
+
+def _is_release_in_turn(snapshot: RolloutSnapshot, restored: Turn, liveness: Liveness) -> bool:
+    """True if a living node in its turn has a newer release, which fails or is being removed."""
+    rollout, good = snapshot.record.rollout, snapshot.members[restored.node].installed
+    others = filter(None, map(snapshot.members.get, running_turns(snapshot, liveness)))
+    return any(  # mutant: R64 returned
+        other.installed > good and (goes_back(rollout, other) or is_unhealthy(other))
+        for other in others
+    )
 
 
 def _roll_back(
