@@ -9,7 +9,12 @@ from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
 from peerupgrade.core.raising.downgrade import Obstacle
-from peerupgrade.core.rollout.downgrade import StartDowngrade, new_downgrade, rollout_obstacles
+from peerupgrade.core.rollout.downgrade import (
+    StartDowngrade,
+    as_rollback,
+    new_downgrade,
+    rollout_obstacles,
+)
 from peerupgrade.core.rollout.members import takes_part
 
 
@@ -40,18 +45,19 @@ def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan
     if not is_formed(snapshot):
         return DowngradePlan(obstacles)
     record = snapshot.record
-    rollout = new_downgrade(snapshot, record, command)
-    lowered = replace(record, acting=min(record.acting, rollout.version))
+    rollout = as_rollback(snapshot, command) or new_downgrade(snapshot, record, command)
+    lowered = replace(record, acting=min(record.acting, command.version))
     batches = forecast_rollout(replace(snapshot, record=lowered), rollout, 0).batches
-    order = tuple(name for batch in batches for name in batch.members)
+    first = (turn.node for turn in rollout.turns if turn.restores and turn.node in snapshot.members)
+    order = (*first, *(name for batch in batches for name in batch.members))
     members = [snapshot.members[name] for name in order]
     left_alone = [
         member.id
         for member in snapshot.members.values()
-        if not takes_part(member) and member.installed > rollout.version
+        if not takes_part(member) and member.installed > command.version
     ]
     warnings = (
         *monitoring_warnings(snapshot, members, rollout.strategy, None),
-        *platform_warnings(left_alone if order else (), rollout.version),
+        *platform_warnings(left_alone if order else (), command.version),
     )
     return DowngradePlan(obstacles, order, warnings)

@@ -28,7 +28,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
-from peerupgrade.core.model.rollout import EndedRollout, Rollout
+from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule, rule_text
@@ -75,7 +75,7 @@ from peerupgrade.core.rollout.members import (
     version_before,
 )
 from peerupgrade.core.rollout.preparation import failed_preparations, retry_preparations
-from peerupgrade.core.rollout.rollback import roll_back_all, with_last_good
+from peerupgrade.core.rollout.rollback import reopened_rollback, roll_back_all, with_last_good
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
 from peerupgrade.errors import RefusedError
@@ -252,14 +252,14 @@ def _roll_back_ended(
         hint += _rollback_hint(snapshot, record)
         raise RefusedError("no rollout is under way", rule=Rule.NO_ROLLOUT, hint=hint)
     _check_no_downgrade(record)
-    if not last.kind.can_be_rolled_back:
+    rollback = reopened_rollback(snapshot, command.by, command.reason)
+    if rollback is None:
         raise RefusedError(
             f"the last rollout was a downgrade to {last.version}, which cannot be rolled back",
             rule=Rule.NOTHING_TO_ROLL_BACK,
             hint=f"to install a newer release: {hint}; to complete the downgrade: peerupgrade"
             f" rollback {last.version}",
         )
-    rollback = _as_rollback(snapshot, last, command)
     _check_not_too_late(snapshot, rollback)
     if not pending_members(with_rollout(snapshot, rollback)):
         back = [member.id for member in changed_members(snapshot, rollback)]
@@ -272,24 +272,15 @@ def _roll_back_ended(
     return rollback
 
 
-def _as_rollback(
-    snapshot: FormedSnapshot, last: EndedRollout, command: StartRollout | _RolloutCommand
-) -> Rollout:
-    """Build a rollout that rolls back `last`, a rollout that has already ended."""
-    again = Rollout(last.id, last.version, command.by, command.reason, snapshot.now_ms)
-    again = replace(again, continues=last.continues, last_good=last.last_good, skipped=last.skipped)
-    return roll_back_all(snapshot, again)
-
-
 def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
     """Suggest a rollback if the last rollout has changed nodes that could be rolled back.
 
     The text is appended to the hint of a refusal. It is "" if there are no such nodes.
     """
-    last = record.rollout_end
-    if last is None or not last.kind.can_be_rolled_back:
+    last = reopened_rollback(snapshot)
+    if last is None:
         return ""
-    left = pending_members(with_rollout(snapshot, _as_rollback(snapshot, last, AbortRollout(""))))
+    left = pending_members(with_rollout(snapshot, last))
     names = join_names([member.id for member in left])
     return f"; or remove {last.version} from {names}: upgrade abort --rollback" if left else ""
 
@@ -416,10 +407,9 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
 def _rollback_to(
     snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
 ) -> Rollout | None:
-    last = record.rollout_end
-    if last is None or not last.kind.can_be_rolled_back:
+    rollback = reopened_rollback(snapshot, command.by, command.reason)
+    if rollback is None:
         return None
-    rollback = _as_rollback(snapshot, last, command)
     good = good_release(record, rollback)
     has_more = any(
         member.installed >= good or is_work_of(rollback, member.turn_progress)

@@ -1,6 +1,10 @@
-"""Rollouts that install an older version, after an upgrade is complete.
+"""The command `rollback`, which installs an older release.
 
-Theory of operation: no member may have less installed than the acting version, and everything
+Theory of operation: during a rollout, the command begins the rollback of that rollout; see
+`rollback`. Otherwise it begins a downgrade, a rollout of its own. It names the release, so a
+repetition finds nothing to do.
+
+No member may have less installed than the acting version, and everything
 stored must be readable for it. `raising/downgrade` ensures both: it lowers the acting version
 first, and the same write to the store begins the rollout. If the acting version is low enough
 already, only the rollout begins. It takes no member down before all have confirmed the lower
@@ -14,18 +18,21 @@ they cannot get changes nothing.
 
 from __future__ import annotations
 
+import dataclasses
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
 from peerupgrade.core.model import levels
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import good_release, is_given_up, is_too_late
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import in_words
 from peerupgrade.core.raising.downgrade import (
@@ -39,8 +46,16 @@ from peerupgrade.core.raising.downgrade import (
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
 from peerupgrade.core.refusals import ephemeral_text
-from peerupgrade.core.rollout.changes import changes_of, check_has_effect, leave_out
-from peerupgrade.core.rollout.members import are_all_left_alone, takes_part
+from peerupgrade.core.rollout.changes import (
+    changes_of,
+    check_has_effect,
+    leave_out,
+    replace_turn,
+    with_rollout,
+)
+from peerupgrade.core.rollout.members import are_all_left_alone, pending_members, takes_part
+from peerupgrade.core.rollout.rollback import needs_repair, reopened_rollback, roll_back_all
+from peerupgrade.core.rollout.turns import turn_progress
 from peerupgrade.errors import RefusedError
 
 
@@ -48,7 +63,8 @@ class StartDowngrade(Struct, frozen=True):
     """The command to install an older version on every member, except those in `skip`.
 
     `strategy` has the options of the rollout, such as how many nodes may be down at once. Options
-    that delay or roll back a newer version do not apply.
+    that delay or roll back a newer version do not apply. With `now`, the running steps of the
+    rollout that is given up are interrupted.
     """
 
     version: Version
@@ -72,6 +88,9 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
     check_obstacles(rollout_obstacles(snapshot, command))
     record = snapshot.record
     assert has_formed(record), "otherwise there was an obstacle"
+    if (rollback := as_rollback(snapshot, command)) is not None:
+        entry = HistoryKind.ROLLED_BACK, command.by, command.reason
+        return SetRollout(record.revision, rollback, *entry)
     rollout = new_downgrade(snapshot, record, command)
     if rollout.version < record.acting and _prepares_first(snapshot, record, rollout):
         rollout = replace(rollout, lowers_later=True)
@@ -80,6 +99,48 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
         return request_downgrade(snapshot, request, rollout)
     kind = f"{HistoryKind.DOWNGRADE_TO} {rollout.version}"
     return SetRollout(record.revision, rollout, kind, command.by, command.reason)
+
+
+def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
+    """Return the rollback of the current or last rollout, if the command stands for that.
+
+    After the end of a rollout, a downgrade is preferred, because it obeys all options.
+    """
+    if not is_formed(snapshot):
+        return None
+    record, rollout = snapshot.record, snapshot.record.rollout
+    if rollout is None:
+        back = reopened_rollback(snapshot, command.by, command.reason)
+        can_downgrade = record.level >= levels.DOWNGRADE_ROLLOUTS
+        if back is None or not pending_members(with_rollout(snapshot, back)):
+            return None
+        if can_downgrade and not needs_repair(snapshot, back):
+            return None
+    elif rollout.kind.can_be_rolled_back:
+        back = roll_back_all(snapshot, rollout, now=command.now)
+    else:
+        return None
+    good = good_release(record, back)
+    if is_too_late(record, back) or good != command.version or not good.satisfies(command.version):
+        return None
+    if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
+        return _interrupted(snapshot, rollout) if command.now else None  # mutant: R40 repeated
+    strategy = dataclasses.replace(back.strategy, **changes_of(command.strategy))
+    require_level(snapshot, *strategy.needs_level())
+    return leave_out(snapshot, replace(back, strategy=strategy), command.skip)
+
+
+def _interrupted(snapshot: Snapshot, rollback: Rollout) -> Rollout | None:
+    """Return a rollback that interrupts the steps left over from its upgrade; None if none runs.
+
+    Nothing else changes, because a pause or a skip must outlast a repetition of the command.
+    """
+    changed = rollback
+    for turn in rollback.turns:
+        progress = turn_progress(snapshot.members.get(turn.node), turn)
+        if turn.abandoned and not (progress and progress.is_restoring):
+            changed = replace_turn(changed, replace(turn, interrupts=turn.interrupts + 1))
+    return None if changed is rollback else changed
 
 
 def _prepares_first(snapshot: Snapshot, record: ClusterRecord, rollout: Rollout) -> bool:
@@ -131,6 +192,8 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
     record, version = snapshot.record, command.version
     if record is None or record.acting is None or not snapshot.verified:
         return obstacles(snapshot, version)
+    if record.downgrade is None and as_rollback(snapshot, command) is not None:
+        return []
     if record.rollout is not None:
         remedy = in_words(ways_to_end(record.rollout))
         return [Obstacle(Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedy)]

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from peerupgrade.core.model.good_release import given_up, good_release, is_given_up
+from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.model.good_release import given_up, good_release, is_given_up, is_too_late
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import is_broken
 from peerupgrade.core.model.snapshot import FormedSnapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.rollout.changes import abandon_turn
-from peerupgrade.core.rollout.members import is_work_of, takes_part, version_before
+from peerupgrade.core.raising.blockers import highest_installed
+from peerupgrade.core.rollout.changes import abandon_turn, with_rollout
+from peerupgrade.core.rollout.members import is_work_of, pending_members, takes_part, version_before
 
 _GIVEN_UP_MAX = 16  # they are part of the cluster record
 
@@ -54,14 +56,54 @@ def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
 
 
 def rollback_target(snapshot: FormedSnapshot) -> Version | None:
-    """Return the release to which `peerupgrade rollback` leads by default, or None."""
-    record = snapshot.record
-    if record.rollout is not None:
-        return good_release(record, with_last_good(snapshot, record.rollout))
-    if any(member.installed > record.acting for member in snapshot.members.values()):
-        last = record.rollout_end
-        return max(record.acting, (last and last.last_good) or record.acting)
+    """Return the release to which `peerupgrade rollback` leads by default; None if none is known.
+
+    That is the last good release while anything is unfinished, and otherwise the version before the
+    last upgrade.
+    """
+    record, rollout = snapshot.record, snapshot.record.rollout
+    if rollout is not None and rollout.kind is RolloutKind.DOWNGRADE:
+        return rollout.version
+    if rollout is None or rollout.kind.keeps_versions:
+        rollout, newest = reopened_rollback(snapshot), highest_installed(snapshot)
+        if newest is not None and newest > record.acting:  # as if a rollout had brought it
+            rollout = Rollout(record.next_id, newest, "", "", snapshot.now_ms)
+        elif rollout is not None and not needs_repair(snapshot, rollout):
+            rollout = None
+    if rollout is not None:
+        rollout = with_last_good(snapshot, rollout)
+        if not is_too_late(record, rollout):
+            return good_release(record, rollout)
+        if rollout.last_good is not None and rollout.last_good < record.acting:
+            return rollout.last_good
+    if record.upgrade is not None:
+        return format_version(record.scheme, record.upgrade.before)
+    last = record.completion
+    if last is not None and last.version == str(record.acting):
+        return format_version(record.scheme, last.before)
     return None
+
+
+def reopened_rollback(snapshot: FormedSnapshot, by: str = "", reason: str = "") -> Rollout | None:
+    """Return the rollback of the last rollout that has ended; None if it cannot have one."""
+    last = snapshot.record.rollout_end
+    if last is None or not last.kind.can_be_rolled_back:
+        return None
+    again = Rollout(last.id, last.version, by, reason, snapshot.now_ms)
+    again = replace(again, continues=last.continues, last_good=last.last_good, skipped=last.skipped)
+    return roll_back_all(snapshot, again)
+
+
+def needs_repair(snapshot: FormedSnapshot, rollback: Rollout) -> bool:
+    """True if the rollout has left half a release, or another build, on a member.
+
+    A downgrade would pass over such a member, because its version is not newer than the good one.
+    """
+    good = good_release(snapshot.record, rollback)
+    return any(
+        member.installed <= good and is_work_of(rollback, member.turn_progress)
+        for member in pending_members(with_rollout(snapshot, rollback))
+    )
 
 
 def roll_back_all(snapshot: FormedSnapshot, rollout: Rollout, *, now: bool = False) -> Rollout:
