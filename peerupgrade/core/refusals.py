@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.core.messages.replies import Refused
 from peerupgrade.core.model.member import Member, MembershipState, health_text, is_healthy
@@ -12,7 +14,20 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import first_difference, have_nothing_in_common
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import Refusal, Way, fix, install, wait
+from peerupgrade.core.model.ways import (
+    ASK_WHY,
+    Act,
+    If,
+    Refusal,
+    Way,
+    Ways,
+    exclude,
+    fix,
+    install,
+    look,
+    start,
+    wait,
+)
 from peerupgrade.errors import RefusedError
 
 VERSION_RULES = (
@@ -30,7 +45,7 @@ _OWN_CLUSTER = (
 
 def refusal_error(
     refused: Refused, node_id: str, installed: Version, lowest: Version, scheme: str
-) -> RefusedError:
+) -> Refusal:
     """Turn the store's refusal of a node's request into an error with a remedy.
 
     `installed` is the node's version, and `lowest` is the oldest that it supports. `scheme` is the
@@ -42,14 +57,14 @@ def refusal_error(
         if record is not None and have_nothing_in_common(scheme, record.scheme):
             message += ", and the node has none of the cluster's changes"
             way = fix(f"{_OWN_CLUSTER} {way.words}")
-        return Refusal(message, rule, way)
+        return Refusal(message, rule, replace(way, nodes=(node_id,)))
     if rule == Rule.OTHER_SCHEME and record is not None:
         message, hint = scheme_message(f"node {node_id!r} is not admitted", scheme, record.scheme)
-    elif rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH) and record is not None:
-        message, hint = _level_message(rule, node_id, record.level)
-    else:
-        message, hint = _message(refused, node_id)
-    return RefusedError(message, rule=rule, hint=hint)
+        return Refusal(message, rule, fix(hint))
+    if rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH) and record is not None:
+        return _level_refusal(rule, node_id, record.level)
+    message, *ways = _message(refused, node_id)
+    return Refusal(message, rule, *ways)
 
 
 def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
@@ -63,13 +78,15 @@ def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
     return not was_previous and have_nothing_in_common(scheme, record.scheme)
 
 
-def _level_message(rule: str, node_id: str, level: int) -> tuple[str, str]:
+def _level_refusal(rule: str, node_id: str, level: int) -> Refusal:
     speaks = "does not speak" if rule == Rule.LEVEL_TOO_LOW else "no longer speaks"
-    release = "a newer" if rule == Rule.LEVEL_TOO_LOW else "an older"
-    return (
+    article, age = ("a", "newer") if rule == Rule.LEVEL_TOO_LOW else ("an", "older")
+    words = f"install {article} {age} release of peerupgrade, for example that of the other nodes"
+    return Refusal(
         f"node {node_id!r} is not admitted: its release of peerupgrade {speaks} protocol level"
         f" {level}, which the cluster uses",
-        f"install {release} release of peerupgrade, for example that of the other nodes",
+        rule,
+        Way(Act.UPDATE, (node_id,), (age,), words),
     )
 
 
@@ -128,13 +145,13 @@ def ephemeral_error(names: Collection[str]) -> RefusedError:
     )
 
 
-def _message(refused: Refused, node_id: str) -> tuple[str, str]:
+def _message(refused: Refused, node_id: str) -> tuple[str, *Ways]:
     rule, record, other = refused.rule, refused.view.record, refused.other
     if rule == Rule.SLOT_IN_USE and other and other.health and not is_healthy(other.health):
         return (
             f"{node_id!r} is not up again: its program {health_text(other.health)}",
-            "start it if it is stopped, and wait until it is healthy; if it was not taken down, or"
-            " a rollout is to repair it, add --unused",
+            fix("start it if it is stopped, and wait until it is healthy"),
+            fix("add --unused if it was not taken down, or a rollout is to repair it"),
         )
     acting, generation = (record.acting, record.generation) if record else (None, "?")
     where = f" at {other.address}" if other and other.address else ""
@@ -148,69 +165,74 @@ def _message(refused: Refused, node_id: str) -> tuple[str, str]:
         return (
             f"node {node_id!r} is away, but a program that its agent did not run may still be"
             " serving",
-            "make sure that its program is drained and stopped, then add --confirm-stopped",
+            fix("make sure that its program is drained and stopped, then add --confirm-stopped"),
         )
-    messages: dict[str, tuple[str, str]] = {
+    reset = Way(Act.RESET, (node_id,), words="delete the state directory of {nodes}")
+    messages: dict[str, tuple[str, *Ways]] = {
         Rule.NAME_TAKEN: (
             f"the name {node_id!r} belongs to another node (incarnation {number}{where})",
-            "choose another name; if that node and its state directory are gone for good:"
-            f" peerupgrade exclude {node_id} --confirm-stopped",
+            exclude(node_id)
+            .only(If.REPLACED)
+            .before(start(node_id, words="start this node again")),
+            fix("choose another name"),
         ),
         Rule.EXCLUDED: (
             f"node {node_id!r} was excluded{by}",
-            "start it again: it is admitted as a new incarnation",
+            start(node_id, words="start it again: it is admitted as a new incarnation"),
         ),
         Rule.OTHER_GENERATION: (
             f"the persisted state of node {node_id!r} belongs to another cluster than the one"
             f" in the store (generation {generation})",
-            "connect it to its own store; or, if the cluster was created again on purpose,"
-            " delete its state directory",
+            look("connect it to its own store"),
+            reset.to("join a cluster that was created again on purpose"),
         ),
         Rule.LEFT_BEHIND: (
             f"node {node_id!r} has operated at a newer version than {acting}, but the cluster"
             f" acts at {acting} and has members without a newer one",
-            "install the newer version on all members, or delete this node's state directory",
+            look("install the newer version on all members"),
+            reset,
         ),
         Rule.MAY_BE_ALIVE: (
             f"node {node_id!r} may still be serving, because it has no lease that would stop it",
-            "make sure that its process is stopped, then add --confirm-stopped",
+            fix("make sure that its process is stopped, then add --confirm-stopped"),
         ),
         Rule.LEASE_RUNS: (
             f"node {node_id!r} may still operate: its lease has not ended",
-            "wait until it ends, or stop the node and add --confirm-stopped",
+            wait("wait until it ends"),
+            fix("stop the node and add --confirm-stopped"),
         ),
         Rule.BUDGET_SPENT: (
             f"{node_id!r} must not be taken down: too many other nodes are down or about to be",
-            "wait until they operate again; peerupgrade members lists them",
+            wait("wait until they operate again; peerupgrade members lists them"),
         ),
         Rule.SLOT_TAKEN: (
             f"another owner has the slot of {node_id!r}",
-            "peerupgrade members shows the owner",
+            look("peerupgrade members shows the owner"),
         ),
         Rule.SLOT_IN_USE: (
             f"{node_id!r} has not been down and up again since its slot was taken",
-            f"start {node_id}; if it is up, and was not taken down or only for a moment, add"
-            " --unused; if it has left the cluster for good, add --gone",
+            start(node_id, words="start {nodes}"),
+            fix("add --unused if it is up, and was not taken down or only for a moment"),
+            fix("add --gone if it has left the cluster for good"),
         ),
-        Rule.NO_SLOT: (f"{node_id!r} has no slot", "peerupgrade members lists all slots"),
+        Rule.NO_SLOT: (f"{node_id!r} has no slot", look("peerupgrade members lists all slots")),
         Rule.NO_MIGRATION: (
             "no migration of this version and name has begun and is unfinished",
-            "peerupgrade why shows the version and the name of each",
+            look("peerupgrade why shows the version and the name of each"),
         ),
-        Rule.NO_HOLD: ("no hold is set", "peerupgrade status shows the cluster"),
-        Rule.NO_PAUSE: ("no pause is set", "peerupgrade status shows the cluster"),
+        Rule.NO_HOLD: ("no hold is set", look("peerupgrade status shows the cluster")),
+        Rule.NO_PAUSE: ("no pause is set", look("peerupgrade status shows the cluster")),
         Rule.REPARTITION_UNDER_WAY: (
             "the records are being moved to other partitions",
-            "repeat the command afterwards; peerupgrade data show says how far it is",
+            wait("repeat the command afterwards; peerupgrade data show says how far it is"),
         ),
         Rule.PARTITIONS_IN_USE: (
             "as many partitions still have records of an earlier move, which the store has"
             " forgotten because it lost writes",
-            "give another number: the older records would replace newer ones",
+            fix("give another number: the older records would replace newer ones"),
         ),
     }
-    unknown = (f"the store refused: {rule}", "peerupgrade why shows what blocks it")
-    return messages.get(rule, unknown)
+    return messages.get(rule, (f"the store refused: {rule}", ASK_WHY))
 
 
 def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:

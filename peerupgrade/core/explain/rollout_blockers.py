@@ -18,6 +18,7 @@ from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import (
     Service,
+    has_failed_verify,
     is_drained,
     is_unconfirmed,
     serves_nobody,
@@ -201,18 +202,11 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
     """
     drained = groups.names_where(snapshot, is_drained) - names_in_turn(snapshot)
     not_back = {member.id for member in members_not_back(snapshot)}
-    unverified = groups.names_where(snapshot, _is_unverified) - names_in_turn(snapshot)
+    unverified = groups.names_where(snapshot, has_failed_verify) - names_in_turn(snapshot)
     return [
         reasons.drained(member, in_rollback=member.id in not_back)
         for member in groups.by_name(snapshot, drained)
     ] + [reasons.verify_failed(member) for member in groups.by_name(snapshot, unverified)]
-
-
-def _is_unverified(member: Member) -> bool:
-    progress = member.turn_progress
-    if progress is None or not progress.verify_failure:
-        return False
-    return member.installed.is_same_build(progress.version)  # else it was replaced by hand
 
 
 def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:

@@ -119,6 +119,14 @@ def fails_requests(member: Member) -> bool:
     return member.process.failed > 0 and not member.observes
 
 
+def has_failed_verify(member: Member) -> bool:
+    """True if the member still has a release whose verify step has failed on it."""
+    progress = member.turn_progress
+    if progress is None or not progress.verify_failure:
+        return False
+    return member.installed.is_same_build(progress.version)  # else it was replaced by hand
+
+
 def serves_nobody(member: Member) -> bool:
     """True if the program is broken in a way that leaves it of no use to its clients.
 

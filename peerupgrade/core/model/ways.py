@@ -29,6 +29,8 @@ class Act(StrEnum):
     START = "start"  # a node, which is stopped first if it runs
     INSTALL = "install"  # the release in `arguments`, by hand, and start the node with it
     FIX = "fix"  # the cause that the evidence names, if that is not the release itself
+    RESET = "reset"  # delete the state directory of a node, and start it
+    UPDATE = "update"  # install a "newer" or an "older" release of peerupgrade
 
     RETRY = "upgrade retry"
     SKIP = "upgrade skip"
@@ -58,6 +60,7 @@ class If(StrEnum):
     LASTS = "if it lasts"
     GONE = "if {nodes} {is} gone for good"
     STOPPED = "if {nodes} {is} gone for good, and no program there is still serving"
+    REPLACED = "if that node and its state directory are gone for good"
     TRUSTED = "if the release is not at fault"
     DISPENSABLE = "if its work is done, or can be left to a newer release"
     FINISHED = "once the owner of the slot has finished"
@@ -67,7 +70,8 @@ class Way(Struct, frozen=True, omit_defaults=True, gc=False):
     """One thing that an operator can do.
 
     Attributes:
-        act: The name of a command, or else `wait`, `look`, `start`, `install` or `fix`.
+        act: The name of a command, or else `wait`, `look`, `start`, `install`, `fix`, `reset` or
+            `update`.
         nodes: The nodes that it concerns.
         arguments: The other arguments of a command, quoted for a shell; or the release to install.
         words: How an act that is no command is printed. `{nodes}` stands for the nodes, and

@@ -9,10 +9,16 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class Agenda:
-    """The simulator's clock and event queue; actions due together run in scheduling order."""
+    """The simulator's clock and event queue; actions due together run in scheduling order.
+
+    `look` is called after the first action at or after `look_at_s`. Since it is no action itself,
+    it cannot change the course of a simulation.
+    """
 
     now_s: float = 0.0
     count: int = 0
+    look: Callable[[], None] | None = None
+    look_at_s: float = 0.0
     _heap: list[tuple[float, int, Callable[[], object]]] = field(default_factory=list)
 
     def at(self, time_s: float, action: Callable[[], object]) -> None:
@@ -35,4 +41,6 @@ class Agenda:
             return False
         self.now_s, _, action = heapq.heappop(self._heap)
         action()
+        if self.look is not None and self.now_s >= self.look_at_s:
+            self.look()
         return True

@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 from hashlib import blake2b
+from random import Random
 
 from peerupgrade.core.membership.health import STEADY_S
 from peerupgrade.core.model.service import is_drained
+from peerupgrade.lab.sim.advice.following import Following, Moments, Story
+from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.deploys import Deploys
+from peerupgrade.lab.sim.finishing import help_out
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.outages import Outages
 from peerupgrade.lab.sim.peers.story import PeerStory
+from peerupgrade.lab.sim.releases.by_hand import ByHand
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
-from peerupgrade.lab.sim.remedies import current_blockers, help_out
+from peerupgrade.lab.sim.releases.unattended import Unattended
 from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
 from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
@@ -38,6 +47,8 @@ class SeedResult:
         sprung: How often a node was made to fail at each crash point, which is the moment just
             before or after an action such as a write to disk.
         exercised: How often each invariant could have broken.
+        followed: The blockers of each state from which advice was followed, with the one that gave
+            the advice, and the act.
         digest: A hash of the final state and the log of events, which shows whether two runs were
             the same.
     """
@@ -50,10 +61,39 @@ class SeedResult:
     fired: Counter[str] = field(default_factory=Counter)
     sprung: Counter[str] = field(default_factory=Counter)
     exercised: Counter[str] = field(default_factory=Counter)
+    followed: set[tuple[str, str, str]] = field(default_factory=set)
     happened: list[Happening] = field(default_factory=list)
     trace: list[str] = field(default_factory=list)
     story: list[str] = field(default_factory=list)
     digest: str = ""
+
+
+class _Upgrade:
+    """The story of an upgrade under the planned faults."""
+
+    def __init__(
+        self, seed: int, config: WorldConfig, plan: list[Happening], *, tracing: bool
+    ) -> None:
+        self.way_back = WayBack(Checker())
+        self.world = World(config, child(seed, "world"), self.way_back.observe, tracing=tracing)
+        self.director = Director(self.world, plan)
+        self.play = self.director.play
+
+
+def _scenario(rng: Random, coverage: Coverage, *, tracing: bool) -> Story:
+    return ScenarioRun(draw_scenario(rng), rng, coverage, tracing=tracing)
+
+
+def _stories(seed: int) -> dict[str, Callable[..., Story]]:
+    """Return the further stories of a seed, by the names of their random numbers."""
+    stories: dict[str, Callable[..., Story]] = {"release": _scenario, "series": Series}
+    stories |= {"way back alone": Unattended, "unattended": Outages}
+    name, kind = (("deploys", Deploys), ("peers", PeerStory), ("by hand", ByHand))[seed % 3]
+    return stories | {name: kind}
+
+
+def _again(kind: Callable[..., Story], seed: int, name: str, *, tracing: bool) -> Story:
+    return kind(child(seed, name), Coverage(), tracing=tracing)
 
 
 def run_seed(
@@ -85,26 +125,27 @@ def run_seed(
     config = draw_config(seed, nodes, checks_in=checks_in)
     expected = min(config.bootstrap_expect, started)
     config = replace(config, bootstrap_expect=expected, partitions=partitions or config.partitions)
-    checker = Checker()
-    way_back = WayBack(checker)
-    world = World(config, child(seed, "world"), way_back.observe, tracing=tracing)
-    director = Director(world, plan)
-    rng = child(seed, "release")
-    release = ScenarioRun(draw_scenario(rng), rng, checker.coverage, tracing=tracing)
-    deploys = Deploys(child(seed, "deploys"), checker.coverage, tracing=tracing)
-    series = Series(child(seed, "series"), checker.coverage, tracing=tracing)
-    peers = PeerStory(child(seed, "peers"), checker.coverage, tracing=tracing)
-    outages = Outages(child(seed, "unattended"), checker.coverage, tracing=tracing)
-    stories = (release, deploys, series, peers, outages)
-    outcome = SeedResult(seed)
+    make = partial(_Upgrade, seed, config, plan, tracing=tracing)
+    upgrade, moments = make(), Moments()
+    world, director, checker = upgrade.world, upgrade.director, upgrade.way_back.checker
+    outcome, worlds = SeedResult(seed), [world]
     try:
-        director.play()
+        moments.watch(make, upgrade)
+        upgrade.play()
+        world.agenda.look = None
         outcome.problem = _converge(world)
-        way_back.check(config, child(seed, "way back"))
-        skipped = ((peers,), (deploys,), (deploys, peers))[seed % 3]  # each has every third seed
-        for story in () if outcome.problem else stories:
-            if story not in skipped:
-                story.play()
+        upgrade.way_back.check(config, child(seed, "way back"))
+        for name, kind in {} if outcome.problem else _stories(seed).items():
+            story = kind(child(seed, name), checker.coverage, tracing=tracing)
+            worlds.append(story.world)
+            moments.watch(partial(_again, kind, seed, name, tracing=tracing), story)
+            story.play()
+        if not outcome.problem:
+            rng = child(seed, "advice")
+            following = Following(moments.replay(rng), rng, checker.coverage)
+            worlds.append(following.world)
+            outcome.followed = following.pairs
+            following.play()
     except ViolationError as violation:
         outcome.problem = str(violation)
     except Exception as error:  # noqa: BLE001 - an assertion of the core is a finding, too
@@ -114,7 +155,7 @@ def run_seed(
     outcome.raises = checker.raises
     outcome.fired, outcome.sprung = director.fired, world.sprung
     outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
-    for played in (world, *(story.world for story in stories)):
+    for played in worlds:
         outcome.trace += played.trace
         outcome.story += played.story
     states = [store.state for store in (world.store, *world.partitions)]
@@ -147,7 +188,7 @@ def _converge(world: World) -> str:
     only after running twice as long as it did before the crash. The same goes for a rollback that
     is under way, which may have to reach every node before the upgrade can begin again.
     """
-    _end_faults(world)
+    world.end_faults()
     heal_s = HEAL_S + (_ANONYMOUS_S if world.config.anonymous else 0.0)
     deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
     extension_s = 2 * STEADY_S
@@ -170,7 +211,7 @@ def _converge(world: World) -> str:
         membership = machine.node.membership if machine.node else None
         where = f"{membership.state} ({membership.reason})" if membership else "down"
         world.narrate(f"at the end: {machine.name}, release {machine.version}, is {where}")
-    blockers = current_blockers(world)
+    blockers = Operator(world).why().blockers
     awaited = ", ".join(sorted({str(blocker.code) for blocker in blockers})) or "nothing named"
     reasons = "; ".join(blocker.evidence for blocker in blockers)
     return f"L1, waiting for {awaited}: not converged after {heal_s:.0f} s. {reasons}".rstrip()
@@ -179,47 +220,6 @@ def _converge(world: World) -> str:
 def _has_crashed_program(world: World) -> bool:
     nodes = [machine.node for machine in world.machines.values() if machine.node is not None]
     return any(node.prober.exits for node in nodes)
-
-
-def _end_faults(world: World) -> None:
-    """Stop injecting faults, and repair lasting ones such as full disks and cut connections.
-
-    Faults that are set to strike a node just before or after a certain action stay in place. Many
-    simulations raise the acting version only from now on, and would otherwise never test those
-    moments.
-    """
-    world.narrate("the faults stop")
-    world.faults_ended = True
-    world.network.calm()
-    for orchestrator in world.orchestrators.values():
-        orchestrator.alive = False
-    world.bad_release = None
-    # Only conversions, not new writes, may now change the other documents.
-    world.application.keys = 1
-    for store in (world.store, *world.partitions):
-        store.replica_up, store.full = True, False
-        if not store.up:
-            store.restart()
-    for server in world.locks:
-        server.up = True
-    for key in [key for key in world.machines if "*" in key]:
-        gone = world.machines.pop(key)
-        world.kill(gone)
-        original = world.machines[gone.name]
-        original.disk_lost = True  # the latest state of this node may be gone
-        original.removed_copies |= {gone.disk.token}
-    for machine in world.machines.values():
-        machine.callback_fails = machine.hook_fails = machine.step_fails = 0
-        machine.callback_hangs_s = 0.0
-        machine.install_ends = None
-        machine.disk_full = machine.codec_fails = machine.unhealthy = False
-        link = machine.link
-        if link.times_out:
-            link.cut_until_s = world.agenda.now_s
-        link.requests_cut = link.answers_cut = link.locks_cut = False
-        link.bus_cut = link.bus_reorders = link.mute = link.deaf = False
-        link.delay_s, link.abandoned = 0.0, None
-        world.network.resubscribe(machine)
 
 
 def _has_converged(world: World) -> bool:

@@ -342,3 +342,76 @@ class World(Kernel):
         except (RefusedError, UnknownMemberError):
             return False
         return isinstance(self.execute(request, "operator"), Done)
+
+    def end_faults(self) -> None:
+        """Stop injecting faults, and repair lasting ones such as full disks and cut connections.
+
+        Faults that are set to strike a node just before or after a certain action stay in place.
+        Many simulations raise the acting version only from now on, and would otherwise never test
+        those moments.
+        """
+        self.narrate("the faults stop")
+        self.faults_ended = True
+        self.network.calm()
+        for orchestrator in self.orchestrators.values():
+            orchestrator.alive = False
+        self.bad_release = None
+        # Only conversions, not new writes, may now change the other documents.
+        self.application.keys = 1
+        for store in (self.store, *self.partitions):
+            store.replica_up, store.full = True, False
+            if not store.up:
+                store.restart()
+        for server in self.locks:
+            server.up = True
+        for key in [key for key in self.machines if "*" in key]:
+            gone = self.machines.pop(key)
+            self.kill(gone)
+            original = self.machines[gone.name]
+            original.disk_lost = True  # the latest state of this node may be gone
+            original.removed_copies |= {gone.disk.token}
+        for machine in self.machines.values():
+            machine.callback_fails = machine.hook_fails = machine.step_fails = 0
+            machine.callback_hangs_s = 0.0
+            machine.install_ends = None
+            machine.disk_full = machine.codec_fails = machine.unhealthy = False
+            link = machine.link
+            if link.times_out:
+                link.cut_until_s = self.agenda.now_s
+            link.requests_cut = link.answers_cut = link.locks_cut = False
+            link.bus_cut = link.bus_reorders = link.mute = link.deaf = False
+            link.delay_s, link.abandoned = 0.0, None
+            self.network.resubscribe(machine)
+
+    # --- what an operator finds at the machines ---------------------------------------------------
+
+    def works(self, machine: Machine) -> bool:
+        """True if a machine's program gives right answers."""
+        return machine.node is not None and not self.why_unhealthy(machine)
+
+    def serves(self, machine: Machine) -> bool:
+        """True if a machine's program works and gets requests."""
+        node = machine.node
+        return node is not None and node.membership.operating is not None and self.works(machine)
+
+    def may_serve(self, machine: Machine) -> bool:
+        """True if a machine serves, as far as any probe can tell."""
+        return self.serves(machine)
+
+    def is_bad(self, release: int) -> bool:
+        """True if a release fails wherever it runs."""
+        return self.versions[release] == self.bad_release
+
+    def is_repairable(self, machines: Sequence[Machine]) -> bool:
+        """True if one of the machines has a fault of its own."""
+        return any(machine.is_spoiled for machine in machines)
+
+    def repair(self, machines: Sequence[Machine]) -> None:
+        """Remove the faults that the machines have of their own."""
+        for machine in machines:
+            machine.spoiled = None
+
+    def install_by_hand(self, machine: Machine, release: int) -> None:
+        """Install a release completely, and start the node with it."""
+        machine.spoiled = None
+        self.restart(machine, release)

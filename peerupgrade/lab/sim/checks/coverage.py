@@ -198,6 +198,19 @@ INVARIANTS: Mapping[str, str] = {
         "The way back breaks a host that worked, or serves half a release; or, with nobody to help,"
         " it does not end with every living host serving."
     ),
+    "S64 advice is accepted": "A command that a blocker or a refusal advises is refused.",
+    "S65 advice leads to an end": (
+        "An operator who always follows the first advice does not get one working release onto"
+        " every living host."
+    ),
+    "S66 advice does no harm": (
+        "Advice puts a release that is failing or was given up on a host that has worked, or takes"
+        " down the last host that serves."
+    ),
+    "S67 a calm screen is true": (
+        'A screen says "All is well", "In progress" or "no action needed" although waiting does not'
+        " suffice, or clients get errors that the cluster knows of."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import partial
@@ -70,7 +71,49 @@ class Hosts(World):
 
     def why_unhealthy(self, machine: Machine) -> str:
         """Return the error of a health probe; "" if it succeeds."""
-        return "" if self.programs.answers_probes(machine) else "no answer"
+        return "" if machine.has_program or self.programs.answers_probes(machine) else "no answer"
+
+    def works(self, machine: Machine) -> bool:
+        """Ask the program; an embedded node is its own."""
+        return World.works(self, machine) if machine.has_program else self.programs.works(machine)
+
+    def serves(self, machine: Machine) -> bool:
+        """Ask the load balancer, too."""
+        return World.serves(self, machine) if machine.has_program else self.programs.serves(machine)
+
+    def may_serve(self, machine: Machine) -> bool:
+        """Overlook the flaws that no probe notices."""
+        is_hidden = self.programs.flaw_on(machine).is_hidden and not self.why_unhealthy(machine)
+        return self.serves(machine) or (is_hidden and machine.name not in self.programs.drained)
+
+    def is_bad(self, release: int) -> bool:
+        """A flaw that shows on one host only is the fault of that host."""
+        is_everywhere = len(self.programs.hosts) > 1 or len(self.machines) == 1
+        return is_everywhere and not self.programs.flaws.get(release, Flaw.NONE).is_harmless
+
+    def is_repairable(self, machines: Sequence[Machine]) -> bool:
+        """Nobody can repair a release."""
+        return not any(self.is_bad(machine.version) for machine in machines)
+
+    def repair(self, machines: Sequence[Machine]) -> None:
+        """Bring the source back, and let the releases work on these machines."""
+        self.source = Source.UP
+        self.programs.hosts = set(self.programs.hosts) - {
+            one.name for one in machines if not self.programs.flaw_on(one).is_harmless
+        }
+        for machine in machines:
+            if (
+                self.programs.process_on(machine)
+                and machine.name not in self.programs.half_installed
+                and not self.works(machine)
+            ):
+                self.programs.launch(machine)
+
+    def install_by_hand(self, machine: Machine, release: int) -> None:
+        """Replace half a release, too."""
+        self.programs.half_installed.discard(machine.name)
+        self.downloads.add((machine.name, release))
+        self.restart(machine, release)
 
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Run steps and checks against the programs, and everything else as in any world."""

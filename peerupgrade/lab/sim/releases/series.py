@@ -3,7 +3,7 @@
 Theory of operation: `scenario` tries one release in a fresh cluster. Here each release meets what
 the earlier ones have left behind, such as an aborted canary, a hold or a new host. The store and
 the network never fail, so the right outcome is known. `ledger` checks each step of a node, and this
-module checks how each rollout ends. A story of `unattended` follows each series.
+module checks how each rollout ends.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.ledger import Ledger
 from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
 from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERVISION
-from peerupgrade.lab.sim.releases.unattended import Unattended
 
 _VERSIONS = ("1.0", "2.0", "2.1", "3.0", "4.0")
 _OFTEN = (Flaw.BREAKS_SHARED, Flaw.FAILS_REQUESTS, Flaw.FAILS_VERIFY, Flaw.EXITS_AT_ONCE)
@@ -83,9 +82,6 @@ class Series(Fleet):
             may_repeat = release in ledger.given_up and not self._all_have(release)
             if flaw is Flaw.NONE and may_repeat and self._chance(0.3):
                 self._roll_out(release)  # the operator names it again
-        unattended = Unattended(self._rng, self._coverage, tracing=world.tracing)
-        unattended.world.trace, unattended.world.story = world.trace, world.story
-        unattended.play()
 
     def _chance(self, probability: float) -> bool:
         return self._rng.random() < probability

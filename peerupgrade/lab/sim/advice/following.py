@@ -1,0 +1,279 @@
+"""Follows advice from a moment of any story, and checks where it leads (S64-S67).
+
+Theory of operation: while the stories of a seed play, `Moments` notes when `why` gives advice that
+it has not given before. One of those moments is drawn, and its story is played again up to there.
+Then the faults end, except that a host which is down may be gone for good. The operator may try a
+command of their own, takes any one of the ways that are printed, and from then on always the first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from random import Random
+from typing import Protocol
+
+from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.model.service import (
+    fails_requests,
+    has_failed_verify,
+    is_drained,
+    is_unhealthy,
+)
+from peerupgrade.core.model.ways import NO_ACTION, Act, If, Refusal, Way
+from peerupgrade.core.rollout import commands
+from peerupgrade.core.rollout.bake_end import EndBake
+from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.lab.sim.advice.operator import Advice, Operator
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.kernel import Kernel
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.machines.observed import Observed, StepBegins
+from peerupgrade.lab.sim.world import World
+
+_LOOK_S = 4.0
+_PATIENCE_S = 1500.0  # longer than the time limit of a step, twice
+_WELL_S = 16.0  # by then, a release that fails only later has done so
+_PASSES_S = 45.0  # a screen may take a fault for a restart for this long
+_CALM = ("All is well", "In progress")
+_BY = "operator"
+
+
+class Story(Protocol):
+    """Something that happens in a world of its own, in the same way each time it is made."""
+
+    @property
+    def world(self) -> World: ...  # noqa: D102
+    def play(self) -> None: ...  # noqa: D102
+
+
+class _Reached(Exception):  # noqa: N818 - it is no error
+    """Ends the replay of a story."""
+
+
+@dataclass(slots=True)
+class Moments:
+    """The first moment of each different advice, with the function that makes its story."""
+
+    _found: dict[object, tuple[Callable[[], Story], float]] = field(default_factory=dict)
+
+    def watch(self, make: Callable[[], Story], story: Story) -> None:
+        """Look at a story every few seconds. That does not change its course."""
+        operator, agenda = Operator(story.world), story.world.agenda
+
+        def look() -> None:
+            blockers = operator.why().blockers
+            shown = frozenset((one.code, *(way.act for way in one.ways)) for one in blockers)
+            self._found.setdefault(shown, (make, agenda.now_s))
+            agenda.look_at_s = agenda.now_s + _LOOK_S
+
+        agenda.look, agenda.look_at_s = look, _LOOK_S
+
+    def replay(self, rng: Random) -> World:
+        """Play a story again up to one of the moments, and return its world."""
+        make, at_s = rng.choice(list(self._found.values()))
+
+        def stop() -> None:
+            raise _Reached
+
+        story = make()
+        story.world.agenda.look, story.world.agenda.look_at_s = stop, at_s
+        with suppress(_Reached):
+            story.play()
+        story.world.agenda.look = None
+        return story.world
+
+
+class Following:
+    """One operator's way from a moment of a story to its end.
+
+    Attributes:
+        pairs: Each state that was met, as its blockers, with the way that was followed from it.
+    """
+
+    def __init__(self, world: World, rng: Random, coverage: Coverage) -> None:
+        self.world, self._rng, self._coverage = world, rng, coverage
+        self.pairs: set[tuple[str, str, str]] = set()
+        self._operator = Operator(world)
+        self._blamed = ""  # the advice that is responsible for what happens now
+        self._condemned: set[int] = set()  # the releases that were known to be bad at that time
+        self._calm_since_s: dict[str, float] = {}
+
+    def play(self) -> None:
+        """Follow the advice.
+
+        Raises:
+            ViolationError: The advice is refused, does harm, leads nowhere, or calms falsely.
+        """
+        world, operator, rng = self.world, self._operator, self._rng
+        world.observe = self._observe
+        world.end_faults()
+        dead = [machine for machine in world.machines.values() if machine.node is None]
+        if dead and len(world.machines) > 1 and rng.random() < 0.5:
+            operator.gone.add(rng.choice(dead))
+        world.narrate(f"the operator arrives; gone for good: {[one.name for one in operator.gone]}")
+        self._coverage.note("S65")
+        refusal = self._try_a_command() if rng.random() < 0.5 else None
+        report = operator.why()
+        ways = [(one, way) for one in refusal or operator.advice(report) for way in one.ways]
+        if possible := [
+            pair for pair in ways if operator.can(pair[1]) and pair[1].condition != If.LASTS
+        ]:
+            self._follow(report, *rng.choice(possible))
+        end_s, well_s = world.agenda.now_s + _PATIENCE_S, 0.0
+        while well_s < _WELL_S:
+            self._wait(_LOOK_S)
+            report = operator.why()
+            headline = operator.headline(report)
+            self._check_calm(report, headline)
+            has_acted = self._follow_first(report)
+            well_s = 0.0 if has_acted or not self._is_over(report) else well_s + _LOOK_S
+            if world.agenda.now_s > end_s:
+                left = "; ".join(f"{one.evidence} -> {one.remedy}" for one in report.blockers)
+                invariant = "S67" if headline.startswith(_CALM) else "S65"
+                require(f"{invariant}: the advice leads nowhere. {headline}. {left}")
+
+    def _wait(self, duration_s: float) -> None:
+        until_s = self.world.agenda.now_s + duration_s
+        while self.world.agenda.run_next(until_s):
+            pass
+
+    def _try_a_command(self) -> list[Advice] | None:
+        """Give a command that nobody has advised, and return the advice of its refusal."""
+        world, rng = self.world, self._rng
+        name, version = rng.choice(list(world.machines)), rng.choice(world.versions)
+        command = rng.choice(
+            (
+                commands.AbortRollout(_BY, rollback=rng.random() < 0.5),
+                commands.PauseRollout(_BY, "a closer look"),
+                commands.ResumeRollout(_BY),
+                commands.RetryNode(name, _BY),
+                commands.SkipNode(name, _BY),
+                commands.StartRollout(version, _BY),
+                commands.StartTask("restart", _BY),
+                StartDowngrade(version, _BY),
+                EndBake(_BY),
+            )
+        )
+        if world.store.verified_record is None or world.config.bake_s:
+            return None
+        try:
+            self._operator.order(command)
+        except Refusal as refusal:
+            return [Advice(f"refusal {refusal.rule}", refusal.ways)]
+        except (RefusedError, UnknownMemberError):
+            return None
+        world.narrate(f"the operator orders {command}")
+        self._wait(rng.uniform(0.0, 12.0))
+        return None
+
+    def _follow_first(self, report: ClusterReport) -> bool:
+        """Follow the first advice that is more than waiting; return whether there is any."""
+        for advice in self._operator.advice(report):
+            if way := self._operator.first_way(advice):
+                self._follow(report, advice, way)
+                if way.act != Act.WAIT:
+                    return True
+        return False
+
+    def _follow(self, report: ClusterReport, advice: Advice, way: Way) -> None:
+        world, state = self.world, " ".join(sorted({one.code for one in report.blockers}))
+        self.pairs.add((state, advice.source, way.act))
+        if way.act == Act.WAIT:
+            return
+        self._coverage.note("S64")
+        self._blamed, self._condemned = f"`{way.act}` for {advice.source}", self._known_bad()
+        if self._condemned:
+            self._coverage.note("S66")
+        serving = self._serving()
+        had = {machine: machine.version for machine in serving}
+        self._operator.follow(advice.source, way)
+        for machine, release in had.items():
+            if machine.version != release:
+                self._check_spread(machine, machine.version)
+        if len(serving) == 1 and not self._serving():
+            self._check_last(serving[0])
+
+    # --- the checks -------------------------------------------------------------------------------
+
+    def _serving(self) -> list[Machine]:
+        return list(filter(self.world.serves, self.world.machines.values()))
+
+    def _failing(self) -> list[Machine]:
+        """Return the machines whose program fails, as far as the cluster knows that."""
+        world, members = self.world, self.world.store.state.members
+        return [
+            machine
+            for machine in world.machines.values()
+            if machine.node is not None
+            and (member := members.get(machine.name)) is not None
+            and (is_unhealthy(member) or fails_requests(member) or has_failed_verify(member))
+            and not world.works(machine)
+        ]
+
+    def _known_bad(self) -> set[int]:
+        world, record = self.world, self.world.store.state.record
+        bad = {machine.version for machine in self._failing() if world.is_bad(machine.version)}
+        releases = enumerate(world.versions)
+        return bad | {at for at, version in releases if record and is_given_up(record, version)}
+
+    def _observe(self, _: Kernel, what: Observed) -> None:
+        if not isinstance(what, StepBegins) or not self._blamed:
+            return
+        world, machine, progress = self.world, what.machine, what.order.progress
+        release = world.versions.index(progress.version)
+        if progress.step is TurnStep.DRAIN and world.serves(machine):
+            if release != machine.version:
+                self._check_spread(machine, release)
+            if self._serving() == [machine]:
+                self._check_last(machine)
+
+    def _check_spread(self, machine: Machine, release: int) -> None:
+        if release in self._condemned:
+            version = self.world.versions[release]
+            require(f"S66: {self._blamed} puts {version} on {machine.name}, which has worked")
+
+    def _check_last(self, machine: Machine) -> None:
+        """Check the loss of the last host that serves. Its release may be what breaks the others."""
+        world, record = self.world, self.world.store.state.record
+        rollout = record.rollout if record is not None else None
+        others = world.store.state.members.keys() - {machine.name}
+        if rollout is not None:  # the operator's own budget may allow for all hosts
+            others -= {turn.node for turn in rollout.turns}
+        if others and not world.is_bad(machine.version):
+            require(f"S66: {self._blamed} takes down {machine.name}, the last host that serves")
+
+    def _check_calm(self, report: ClusterReport, headline: str) -> None:
+        """Check that a calm screen hides no errors, and no need for an operator."""
+        world, members = self.world, self.world.store.state.members
+        is_calm = headline.startswith(_CALM)
+        calming = headline if is_calm else "no action needed"
+        is_calm |= any(one.ways[0] == NO_ACTION for one in report.blockers)
+        if is_calm:
+            self._coverage.note("S67")
+        hidden = [
+            f"clients get errors from {machine.name}"
+            for machine in (self._failing() if is_calm else ())
+            if not is_drained(members[machine.name])
+        ]
+        if headline.startswith(_CALM):
+            hidden += [
+                f"{one.code} advises to {one.remedy}"
+                for one in report.blockers
+                if one.ways[0].act != Act.WAIT
+            ]
+        if hidden:
+            require(f"S67: the screen says {calming!r}, although {hidden[0]}")
+
+    def _is_over(self, report: ClusterReport) -> bool:
+        """True if nothing is left to do, and every living host has one release."""
+        world = self.world
+        members = world.store.state.members
+        living = [one for one in world.machines.values() if one.node and one.name in members]
+        is_even = len({machine.version for machine in living}) <= 1 and not self._failing()
+        return is_even and not report.blockers and all(map(world.may_serve, living))

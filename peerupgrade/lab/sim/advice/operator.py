@@ -1,0 +1,243 @@
+"""A simulated operator who reads the screens, and does literally what a way on says.
+
+The operator never looks at a blocker's code. Beyond the ways, they know only what a person at the
+machines can see: whether a host is gone, whether its fault can be repaired, and whether a release
+works. That decides whether a way's condition holds, and whether an act is possible at all.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from peerupgrade.adapters.memory_store import snapshot
+from peerupgrade.api.concerns import shown_headline
+from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.api.responses import member_list, upgrade_response
+from peerupgrade.core.explain.node_status import local_blockers, node_status
+from peerupgrade.core.explain.why import explain
+from peerupgrade.core.liveness.verdicts import NO_EVIDENCE, judge
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.messages import inputs, requests
+from peerupgrade.core.messages.effects import PersistedState
+from peerupgrade.core.messages.replies import Refused
+from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import A_WORKING_RELEASE, Act, If, Refusal, Way, Ways, start
+from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.refusals import refusal_error
+from peerupgrade.core.rollout.commands import OperatorCommand, StartRollout
+from peerupgrade.core.rollout.offers import carry_out, command_of
+from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.application import COLLECTION
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.world import World
+
+_BY = "operator"
+
+
+@dataclass(frozen=True, slots=True)
+class Advice:
+    """The ways on from one blocker or refusal, whose code or rule is `source`."""
+
+    source: str
+    ways: Ways
+
+
+@dataclass(slots=True)
+class Operator:
+    """The operator of one simulated cluster. `gone` has the machines that are broken for good."""
+
+    world: World
+    gone: set[Machine] = field(default_factory=set)
+
+    # --- reading ----------------------------------------------------------------------------------
+
+    def state(self) -> Snapshot:
+        """Return what the store has."""
+        store = self.world.store
+        return snapshot(store.state, store.now_ms(self.world.agenda.now_s), store.identity)
+
+    def why(self) -> ClusterReport:
+        """Ask a running node, if there is one, what `peerupgrade why` asks."""
+        world, seen = self.world, self.state()
+        own, evidence = list[Blocker](), NO_EVIDENCE
+        asked = next((one for one in world.machines.values() if _is_admitted(one)), None)
+        if asked is not None and asked.node is not None:
+            now_s = world.clock_s(asked)
+            own = local_blockers(node_status(asked.node, now_s), seen.now_ms, world.store.up)
+            evidence = asked.node.witness.evidence(now_s, seen.now_ms)
+        liveness = judge(seen, evidence)
+        blockers = tuple(explain(seen, seen.now_ms, liveness, None, own))
+        return ClusterReport(blockers, world.store.up, seen.now_ms, "", seen, seen.now_ms, liveness)
+
+    def headline(self, report: ClusterReport) -> str:
+        """Return the first line of `peerupgrade status`."""
+        upgrade = upgrade_response(report, None)
+        members = member_list(report, self.world.store.state.record, None)
+        return shown_headline(upgrade.blockers, upgrade, members).text
+
+    def advice(self, report: ClusterReport) -> list[Advice]:
+        """Return the errors of refused nodes, and then the blockers, the most urgent first."""
+        blockers = sorted(report.blockers, key=lambda one: (not one.is_urgent, one.in_progress))
+        refusals = filter(None, map(_error_of, self.world.machines.values()))
+        return [*refusals, *(Advice(one.code, one.ways) for one in blockers)]
+
+    def first_way(self, advice: Advice) -> Way | None:
+        """Return the best way that is possible, without losing patience."""
+        ways = (way for way in advice.ways if way.condition != If.LASTS)
+        return next(filter(self.can, ways), None)
+
+    def can(self, way: Way) -> bool:
+        """True if the condition of a way holds, and it is more than a look, and possible."""
+        world, machines = self.world, self._machines(way)
+        if way.condition in (If.GONE, If.STOPPED, If.REPLACED):
+            return any(map(self._is_gone, way.nodes))
+        if way.condition == If.TRUSTED and not self._trusts_newest():
+            return False
+        if way.act in (Act.START, Act.INSTALL):
+            return bool(machines) and (way.act == Act.START or self._release(way) is not None)
+        if way.act == Act.FIX:
+            return world.is_repairable(machines)
+        if way.act == Act.ROLL_OUT:
+            return self._release(way) is not None
+        return way.act != Act.LOOK
+
+    def _machines(self, way: Way) -> list[Machine]:
+        """Return the machines that a way is about, as far as they exist."""
+        names = way.nodes or self.world.store.state.members or self.world.machines
+        found = (self.world.machines.get(name) for name in names)
+        return [one for one in found if one is not None and one not in self.gone]
+
+    def _is_gone(self, name: str) -> bool:
+        """True if a member's machine, or the disk with its identity, is lost."""
+        member, machine = self.world.store.state.members.get(name), self.world.machines.get(name)
+        if machine is None or machine in self.gone or member is None:
+            return True
+        membership = machine.node.membership if machine.node is not None else None
+        if membership is None or membership.persisted_state.token == member.token:
+            return False
+        return not (membership.registered and membership.incarnation == member.incarnation)
+
+    def _trusts_newest(self) -> bool:
+        world, record = self.world, self.world.store.state.record
+        newest = max(machine.version for machine in world.machines.values())
+        if record is not None and record.rollout is not None and not record.rollout.task:
+            newest = max(newest, world.versions.index(record.rollout.version))
+        is_rejected = record is not None and is_given_up(record, world.versions[newest])
+        return not (is_rejected or world.is_bad(newest))
+
+    def _release(self, way: Way) -> int | None:
+        """Return the release that a way names, or the next one that works if it leaves a choice."""
+        world, texts = self.world, self.world.config.versions
+        if way.arguments[0] != A_WORKING_RELEASE:
+            return texts.index(way.arguments[0]) if way.arguments[0] in texts else None
+        newest = max(machine.version for machine in world.machines.values())
+        record = world.store.state.record
+        for release in range(newest + 1, len(texts)):
+            if not (
+                world.is_bad(release) or (record and is_given_up(record, world.versions[release]))
+            ):
+                return release
+        return None
+
+    # --- acting -----------------------------------------------------------------------------------
+
+    def follow(self, source: str, way: Way) -> None:
+        """Do what a way says.
+
+        Raises:
+            ViolationError: An advised command is refused.
+        """
+        if way.act != Act.WAIT:
+            self.world.narrate(
+                f"the operator follows {source}: {way.act} {way.nodes} {way.arguments}"
+            )
+        try:
+            self._do(way)
+        except (RefusedError, UnknownMemberError) as error:
+            require(f"S64: {source} advises `{way.act}`, which is refused: {error.message}")
+        for following in way.then:
+            self.follow(source, following)
+
+    def order(self, command: OperatorCommand) -> None:
+        """Give a command, and raise its refusal."""
+        self._ask(carry_out(self.state(), command))
+
+    def _do(self, way: Way) -> None:
+        world, record, machines = self.world, self.world.store.state.record, self._machines(way)
+        match way.act:
+            case Act.WAIT | Act.LOOK:
+                pass
+            case Act.FIX:
+                world.repair(machines)
+            case Act.START:
+                for machine in (one for one in machines if way.nodes or one.node is None):
+                    world.restart(machine)
+            case Act.INSTALL:
+                for machine in (
+                    one for one in machines if way.nodes or one.version != self._release(way)
+                ):
+                    world.install_by_hand(machine, self._release(way) or 0)
+            case Act.RESET | Act.UPDATE:
+                (machine,) = machines
+                if way.act == Act.RESET:
+                    machine.disk, machine.disk_lost = PersistedState(), True
+                machine.level += way.arguments.count("newer") - way.arguments.count("older")
+                world.restart(machine)
+            case Act.ROLL_OUT:
+                self.order(StartRollout(world.versions[self._release(way) or 0], _BY))
+            case Act.RESIGN:
+                for machine in machines:
+                    world.feed(machine, inputs.Resign())
+            case _ if command := record and command_of(way, record.scheme, _BY):
+                self.order(command)
+            case _:
+                for request in self._requests(way):
+                    self._ask(request)
+
+    def _requests(self, way: Way) -> list[requests.Request]:
+        """Return the requests of a command on which only the store decides."""
+        members, is_confirmed = self.world.store.state.members, "--confirm-stopped" in way.arguments
+        if way.act == Act.EXCLUDE:
+            gone = (members[name] for name in way.nodes if name in members and self._is_gone(name))
+            return [
+                requests.Exclude(one.id, _BY, "gone", is_confirmed, one.incarnation) for one in gone
+            ]
+        if way.act == Act.RETURN_SLOT:
+            outcome = requests.SlotOutcome(way.arguments[0].removeprefix("--"))
+            return [requests.ReturnSlot(way.nodes[0], _BY, outcome)]
+        if way.act == Act.SKIP_MIGRATION:
+            version, name = way.arguments[0].split()
+            release = self.world.versions[self.world.config.versions.index(version)]
+            return [requests.SkipMigration(release, name, _BY)]
+        known: dict[str, requests.Request] = {
+            Act.HOLD: requests.SetHold(_BY, "checking"),
+            Act.RELEASE: requests.ReleaseHold(_BY),
+            Act.RESUME_DATA: requests.ReleaseHold(_BY, kind="pause"),
+            Act.RETRY_DATA: requests.Resolve(COLLECTION, "", "retry", _BY),
+        }
+        return [known[way.act]]
+
+    def _ask(self, request: requests.Request) -> None:
+        reply = self.world.execute(request, _BY)
+        if isinstance(reply, Refused):
+            raise Refusal(f"by the store's rule {reply.rule}", reply.rule)
+
+
+def _is_admitted(machine: Machine) -> bool:
+    return machine.node is not None and machine.node.membership.registered
+
+
+def _error_of(machine: Machine) -> Advice | None:
+    """Return the advice in the error with which a node has stopped."""
+    membership = machine.node.membership if machine.node is not None else None
+    if membership is not None and membership.state is NodeState.EXCLUDED:
+        return Advice("refusal excluded", (start(machine.name),))
+    if membership is None or membership.refusal is None:
+        return None
+    config = membership.config
+    error = refusal_error(
+        membership.refusal, config.id, config.installed, config.lowest, config.scheme
+    )
+    return Advice(f"refusal {error.rule}", error.ways)

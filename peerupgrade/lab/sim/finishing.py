@@ -1,0 +1,104 @@
+"""An operator who, once the faults have stopped, brings the cluster to its newest release."""
+
+from __future__ import annotations
+
+from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.messages import requests
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.ways import Act
+from peerupgrade.core.rollout.commands import AbortRollout
+from peerupgrade.lab.sim.advice.operator import Operator
+from peerupgrade.lab.sim.machines.machine import Machine
+from peerupgrade.lab.sim.world import World
+
+_OTHERS_MS = 15_000
+
+
+def help_out(world: World) -> None:
+    """Do once what a careful operator would do to get the simulated upgrade finished.
+
+    That is to follow the first advice for each blocker, to start stopped nodes, and to upgrade the
+    others by one release.
+    """
+    operator = Operator(world)
+    _end_long_rollout(world)
+    _return_slots(world)
+    followed = set()
+    while True:  # each act may change the advice, but none is repeated at once
+        pairs = ((one.source, operator.first_way(one)) for one in operator.advice(operator.why()))
+        new = [(source, way) for source, way in pairs if way and way.act != Act.WAIT]
+        if not (new := [pair for pair in new if (pair[1].nodes or pair[1]) not in followed]):
+            break
+        followed.add(new[0][1].nodes or new[0][1])
+        operator.follow(*new[0])
+    newest = max((machine.version for machine in world.machines.values()), default=0)
+    for machine in world.machines.values():
+        is_busy = machine.paused(world.agenda.now_s) or (machine.name,) in followed
+        if not (is_busy or _is_upgrading(world, machine)):
+            _maintain(world, machine, newest)
+
+
+def _end_long_rollout(world: World) -> None:
+    """Abort a rollout that restarts or downgrades the nodes, if it has run for too long.
+
+    Otherwise the simulation could run out of time before its final upgrade to the newest release.
+    """
+    record, now_ms = world.store.state.record, world.store.now_ms(world.agenda.now_s)
+    rollout = record.rollout if record is not None else None
+    if rollout is None or rollout.kind.can_be_rolled_back:
+        return
+    if now_ms > rollout.started_at_ms + _OTHERS_MS:
+        world.command(AbortRollout("operator"))
+
+
+def _maintain(world: World, machine: Machine, newest: int) -> None:
+    """Upgrade a machine by one release if the cluster is ready for that, as an operator would.
+
+    Otherwise start its node if it is stopped, or restart it if it does not run the installed
+    release. No machine is upgraded beyond `newest`, an index into the simulation's list of
+    releases.
+    """
+    node, record = machine.node, world.store.state.record
+    acting = record.acting if record is not None else None
+    rollout = record.rollout if record is not None else None
+    # A rollback or downgrade would remove a newly installed release again.
+    returning = rollout is not None and (
+        rollout.phase is RolloutPhase.ROLLING_BACK
+        or rollout.kind is RolloutKind.DOWNGRADE
+        or machine.name in rollout.rolling_back
+    )
+    installed = world.versions[machine.version]
+    at_acting = acting is not None and installed <= acting
+    is_too_old = acting is not None and installed < acting  # it is down, and others may wait for it
+    complete = record is not None and record.data == record.acting
+    may_upgrade = is_too_old or (complete and not returning)
+    if machine.version < newest and may_upgrade and (node is None or at_acting):
+        world.restart(machine, machine.version + 1)
+    elif node is None:
+        world.start(machine)
+    elif node.membership.config.installed != installed:
+        world.restart(machine)  # run what was installed meanwhile
+
+
+def _return_slots(world: World) -> None:
+    """Give back slots that are left over from upgrade scripts.
+
+    Permissions that belong to a rollout are left alone, because the rollout gives them back itself.
+    """
+    for node_id, slot in list(world.store.state.slots.items()):
+        if not slot.rollout_id:
+            known = node_id in world.store.state.members
+            outcome = requests.SlotOutcome.UNUSED if known else requests.SlotOutcome.GONE
+            world.execute(requests.ReturnSlot(node_id, "operator", outcome), "operator")
+
+
+def _is_upgrading(world: World, machine: Machine) -> bool:
+    """True if the rollout is upgrading this machine's node, and that node is running.
+
+    A node that the cluster has refused does not count, because a real one would have exited.
+    """
+    record, node = world.store.state.record, machine.node
+    rollout = record.rollout if record is not None else None
+    if rollout is None or node is None or node.membership.state is NodeState.REFUSED:
+        return False
+    return rollout.turn_of(machine.name) is not None
