@@ -145,6 +145,7 @@ class _Latest:
                     report.now_ms,
                     upgrade.failed_starts,
                     failed_jobs=upgrade.failed_jobs,
+                    failing=upgrade.failing,
                 ),
                 shown_text=shown_headline(why.blockers, upgrade, members).text,
                 stopped=stopped_by(upgrade) is not None,

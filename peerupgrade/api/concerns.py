@@ -16,8 +16,11 @@ from peerupgrade.core.explain.notifications import VARIANTS_MAX
 from peerupgrade.core.explain.several_nodes import grouping_key, shared_words
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome, RolloutPhase
+from peerupgrade.core.model.ways import Act
 from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
 
+# "In progress" promises that waiting suffices, and that no program is known to fail (R81).
+_IN_PROGRESS, _WAITING, _DEGRADED = "In progress", "Waiting", "Degraded"
 _RESTART_MS = 30_000  # a node that is restarted is usually back within this time
 # A healthy node is suspected now and then, and that is decided within seconds.
 _UP = (MemberState.SERVING, MemberState.SUSPECTED)
@@ -88,6 +91,7 @@ def make_headline(
     failed_starts: Sequence[str] = (),
     *,
     failed_jobs: Sequence[str] = (),
+    failing: Sequence[str] = (),
 ) -> Headline:
     """Summarize the cluster in one line that says whether an operator must act.
 
@@ -106,13 +110,21 @@ def make_headline(
         return Headline(
             state="urgent", text=f"Action needed: {'; '.join(failed_jobs[:VARIANTS_MAX])}"
         )
-    phrases = [concern.evidence for concern in concerns[:1]]
+    stuck = [concern for concern in concerns if not _ends_by_itself(concern)]
+    phrases = [concern.evidence for concern in (stuck or concerns)[:1]]
     if rollout is not None and rollout.done is not None:
         verb = "is" if rollout.done == 1 else "are"
         phrases.insert(0, f"{rollout.done} of {rollout.total} nodes {verb} done")
     if phrases:
-        return Headline(state="busy", text=f"In progress: {'; '.join(phrases)}")
+        word = _DEGRADED if failing else _WAITING if stuck else _IN_PROGRESS  # mutant: R81
+        return Headline(
+            state="busy", text=f"{word}: {'; '.join((*failing[:VARIANTS_MAX], *phrases))}"
+        )
     return _headline_of_members(members, now_ms, failed_starts)
+
+
+def _ends_by_itself(concern: Concern) -> bool:
+    return concern.ways[0].act == Act.WAIT if concern.ways else concern.in_progress
 
 
 def shown_headline(
@@ -134,7 +146,14 @@ def shown_headline(
         upgrade.now_ms,
         upgrade.failed_starts,
         failed_jobs=upgrade.failed_jobs,
+        failing=upgrade.failing,
     )
+    if headline.text.startswith(_DEGRADED):
+        return (
+            replace(headline, text=f"{_DEGRADED}: {'; '.join(upgrade.failing[:VARIANTS_MAX])}")
+            if brief
+            else headline
+        )
     is_busy = headline.state == "busy"
     if is_busy and rollout is not None and rollout.phase is RolloutPhase.ABORTED:
         return replace(headline, text="Stopping: the rollout was aborted")
@@ -166,9 +185,14 @@ def stopped_by(upgrade: Upgrade) -> EndedRollout | None:
 
 def _brief(concerns: Sequence[Concern], rollout: Rollout | None) -> str:
     urgent = [concern for concern in concerns if concern.urgent]
-    names = list(dict.fromkeys(name for concern in urgent or concerns for name in concern.subjects))
+    stuck = [concern for concern in concerns if not _ends_by_itself(concern)]
+    names = list(
+        dict.fromkeys(name for one in urgent or stuck or concerns for name in one.subjects)
+    )
     if urgent:
         return f"Action needed for {names_in_prose(names)}" if names else "Action needed"
+    if stuck:
+        return f"{_WAITING} for {names_in_prose(names) or 'an operator'}"
     if rollout is not None and rollout.done is not None:
         return make_headline((), rollout).text
     return f"In progress: waiting for {names_in_prose(names)}" if names else "In progress"

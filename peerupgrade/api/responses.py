@@ -22,6 +22,7 @@ from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import options_of
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.explain.caution import failing_members
 from peerupgrade.core.explain.failed_starts import failed_applications, failed_starts
 from peerupgrade.core.explain.missing_members import last_heard_ms
 from peerupgrade.core.explain.node_status import NodeStatus
@@ -38,7 +39,7 @@ from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
 from peerupgrade.core.model.rollout import EndedRollout, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.model.service import Service, is_drained, program_service
+from peerupgrade.core.model.service import Service, failure_text, is_drained, program_service
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
@@ -520,10 +521,11 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
     """
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
-    view, failed = None, tuple[str, ...]()
+    view, failed, failing = None, tuple[str, ...](), []
     if snapshot is not None:  # it may have been read a while ago, so its clock is updated
         view = rollout_view(snapshot.updated(now_ms=report.now_ms))
         failed = tuple(failed_starts(snapshot, report.now_ms, report.liveness.is_alive))
+        failing = failing_members(snapshot, report.liveness)
     return upgrade.Upgrade(
         **freshness(report),
         acting=_text(record.acting if record is not None else None),
@@ -536,6 +538,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         warnings=(*_mixed_releases(snapshot), *_warnings(snapshot, view)),
         blockers=_blockers(report.blockers),
         failed_starts=failed,
+        failing=tuple(f"{member.id} {failure_text(member)}" for member in failing),
         failed_jobs=tuple(job.problem for job in report.jobs if job.needs_operator),
     )
 

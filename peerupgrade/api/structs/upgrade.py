@@ -154,6 +154,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
             show an earlier or a later one.
         failed_starts: One clause for each node that has failed to start. These block no upgrade.
         failed_jobs: One clause for each master job that needs an operator. These block none either.
+        failing: One clause for each member that is in service although its program fails.
     """
 
     acting: str | None = None
@@ -168,6 +169,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     blockers: tuple[Blocker, ...] = ()
     failed_starts: tuple[str, ...] = ()
     failed_jobs: tuple[str, ...] = ()
+    failing: tuple[str, ...] = ()
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):

@@ -12,7 +12,12 @@ from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.ways import Act, If
+from peerupgrade.core.model.ways import (
+    Act,
+    If,
+    exclude,
+    start,
+)
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import unreachable
 from peerupgrade.core.reasons.node_reasons import cut_off
@@ -36,14 +41,15 @@ def with_missing_members(
     """
     members, cut = snapshot.members, liveness.names(Verdict.CUT_OFF)
     shown = [cut_off(members[name]) for name in sort_naturally(cut)]
-    named = set(cut)
+    named, dead = set(cut), liveness.names(Verdict.DOWN, Verdict.STOPPED)
     for blocker in blockers:
         name = blocker.subject
         if not blocker.code.has(Trait.UNRESPONSIVE) or liveness.is_alive(name):
-            shown.append(blocker)
+            shown.append(_for_the_dead(blocker) if name in dead else blocker)
         elif name not in cut:  # its advice to start the node again would be wrong
             heard_ms = last_heard_ms(members[name], gossip, now_ms)
-            shown.append(replace(blocker, since_ms=max(blocker.since_ms, heard_ms)))
+            late = replace(blocker, since_ms=max(blocker.since_ms, heard_ms))
+            shown.append(_for_the_dead(late) if name in dead else late)
         if blocker.code.has(Trait.UNRESPONSIVE):
             named.add(name)
     in_turn = names_in_turn(snapshot) & members.keys()
@@ -58,6 +64,15 @@ def with_missing_members(
         if is_missed:
             shown.append(unreachable(name, since_ms))
     return shown
+
+
+def _for_the_dead(blocker: Blocker) -> Blocker:
+    """Advise no repair of what a dead member has last reported, and no step that needs its node."""
+    if blocker.ways[0].act not in (Act.FIX, Act.LOOK) or blocker.is_outage:
+        return blocker
+    commands = (way for way in blocker.ways if not way.words)
+    ways = dict.fromkeys((start(blocker.subject), exclude(blocker.subject), *commands))
+    return replace(blocker, ways=tuple(ways))  # mutant: R80 dead
 
 
 def last_heard_ms(member: Member, gossip: GossipView | None, now_ms: int) -> int:

@@ -13,6 +13,7 @@ from peerupgrade.core.model.member import Health, JobRun
 from peerupgrade.core.model.old_names import OldNodeStatus
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import Way, fix, install, start, wait
 from peerupgrade.core.node import NodeCore
@@ -203,6 +204,27 @@ def local_blockers(
                 remedy = fix("fix the store; the node then continues by itself")
             blockers.append(suspended(status.name, evidence, remedy, since_ms))
     return blockers
+
+
+def for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
+    """Adapt the problem "no master" for a command that reads the store without a running node.
+
+    `own` lists what blocks an upgrade, as seen by the command's temporary node, and the adapted
+    list is returned. A temporary node cannot become master, so the advice to start a real node is
+    added. If the cluster has no members, such as a service that is scaled to zero, it needs no
+    master, and the problem is dropped.
+    """
+    corrected = []
+    for blocker in own:
+        if blocker.code is not reasons.no_master.code:
+            corrected.append(blocker)
+        elif snapshot.members:
+            ways = (start(words="start a node, if none runs"), *blocker.ways)
+            evidence = blocker.evidence
+            if all(member.has_lease_ended(snapshot.now_ms) for member in snapshot.members.values()):
+                evidence = "there is no master, and the leases of all members have ended"
+            corrected.append(replace(blocker, evidence=evidence, ways=ways))
+    return corrected
 
 
 def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:

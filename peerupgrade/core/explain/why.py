@@ -8,11 +8,12 @@ liveness and leases.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
+from peerupgrade.core.explain.caution import failing_members, with_caution
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
 from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
 from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
@@ -23,8 +24,16 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.snapshot import Snapshot, has_rollout
-from peerupgrade.core.model.ways import ASK_WHY, Act, If, look, wait
+from peerupgrade.core.model.service import fails_requests
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
+from peerupgrade.core.model.ways import (
+    ASK_WHY,
+    NO_ACTION,
+    Act,
+    If,
+    look,
+    wait,
+)
 from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.core.reasons.cluster_reasons import (
     bake_time,
@@ -32,6 +41,8 @@ from peerupgrade.core.reasons.cluster_reasons import (
     forming,
     frozen,
     no_serving_member,
+    requests_fail,
+    requests_fail_on,
 )
 from peerupgrade.core.reasons.codes import Blocker, Trait
 from peerupgrade.core.reasons.member_reasons import (
@@ -42,12 +53,13 @@ from peerupgrade.core.reasons.member_reasons import (
     program_unhealthy,
     suspended,
 )
-from peerupgrade.core.reasons.node_reasons import store_refuses
+from peerupgrade.core.reasons.node_reasons import store_refuses, store_unreachable
 from peerupgrade.core.reasons.rollout_reasons import baking, under_way
 from peerupgrade.core.rollout.members import names_in_turn, unfinished_names
 from peerupgrade.core.rollout.offers import Offers
 
 _PASSES_WITHIN_MS = 10_000
+_LASTS_MS = 300_000
 _REPEATED_MS = 15_000  # a master that still wants a refused commit has repeated it by then
 
 
@@ -61,9 +73,10 @@ def explain(
     """Return what `peerupgrade why` shows. `own` has what only the asked node knows."""
     blockers = []
     if snapshot is not None:
-        blockers = find_blockers(snapshot, now_ms, liveness)
+        blockers = _reasons(snapshot, now_ms, liveness)
+        blockers += _failing_requests(snapshot, liveness, blockers)
         blockers = with_missing_members(blockers, snapshot, liveness, gossip, now_ms)
-        blockers = with_lease_evidence(blockers, snapshot, now_ms)
+        blockers = _offered(with_lease_evidence(blockers, snapshot, now_ms), snapshot, liveness)
         # The rollout or the new cluster explains better why the node does not operate.
         is_forming = any(one.code is forming.code for one in blockers)
         in_turn = names_in_turn(snapshot)
@@ -74,16 +87,39 @@ def explain(
         ]
     if any(one.code is store_refuses.code for one in own):  # it may refuse further nodes, too
         blockers = [one for one in blockers if one.code is not forming.code]
+    if outage := [one for one in own if one.code is store_unreachable.code]:
+        # All else is known from before the outage, or follows from it. No command works meanwhile.
+        ways = (wait("wait until the store answers again"),)  # mutant: R80 store
+        others = (one for one in (*blockers, *own) if one not in outage)
+        return [*outage, *(replace(one, ways=ways, is_passing=True) for one in others)]
     named = {(one.code, one.subject) for one in blockers} if own else ()
     blockers += [one for one in own if (one.code, one.subject) not in named]
     blockers = with_signs_of_life(blockers, snapshot, liveness, gossip)
-    return with_consistent_advice(without_false_alarms(blockers, now_ms))
+    is_degraded = snapshot is not None and bool(failing_members(snapshot, liveness))
+    return with_consistent_advice(without_false_alarms(blockers, now_ms), is_degraded=is_degraded)
 
 
 def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> list[Blocker]:
     """Return every reason in the store's state why an upgrade or rollout has not finished."""
-    offers, found = Offers(snapshot), _reasons(snapshot, now_ms, liveness)
-    return [replace(one, ways=offers.of(one.ways) or (ASK_WHY,)) for one in found]
+    return _offered(_reasons(snapshot, now_ms, liveness), snapshot, liveness)
+
+
+def _offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) -> list[Blocker]:
+    offers = Offers(snapshot)
+    if is_formed(snapshot):
+        found = with_caution(found, snapshot, liveness)
+    return [replace(one, ways=offers.of(one.ways) or (wait(),)) for one in found]
+
+
+def _failing_requests(
+    snapshot: Snapshot, liveness: Liveness, known: Collection[Blocker]
+) -> list[Blocker]:
+    """Return a blocker for each member that fails most requests, unless something answers that."""
+    named = {one.subject for one in known if not one.code.has(Trait.EXPECTED)}
+    if has_rollout(snapshot) or any(one.code is requests_fail.code for one in known):
+        return []
+    failing = filter(fails_requests, failing_members(snapshot, liveness))
+    return [requests_fail_on(member) for member in failing if member.id not in named]
 
 
 def _reasons(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[Blocker]:
@@ -173,7 +209,20 @@ def without_false_alarms(blockers: Collection[Blocker], now_ms: int) -> list[Blo
     Every restart or change of the acting version causes such blockers. While one is new, its advice
     is to wait first, and does not suggest excluding the member.
     """
-    return [_calmer(one) if now_ms < one.since_ms + _PASSES_WITHIN_MS else one for one in blockers]
+    return [
+        _calmer(one) if now_ms < one.since_ms + _PASSES_WITHIN_MS else _firmer(one, now_ms)
+        for one in blockers
+    ]
+
+
+def _firmer(blocker: Blocker, now_ms: int) -> Blocker:
+    """Stop advising to wait for a fault that has lasted for minutes."""
+    first, *others = blocker.ways
+    has_lasted = blocker.is_urgent and 0 < blocker.since_ms < now_ms - _LASTS_MS
+    if not (has_lasted and first.act == Act.WAIT and others):
+        return blocker
+    ways = (way.only(If.ALWAYS) if way.condition == If.LASTS else way for way in others)
+    return replace(blocker, ways=tuple(ways))  # mutant: R81 lasts
 
 
 def _calmer(blocker: Blocker) -> Blocker:
@@ -186,14 +235,21 @@ def _calmer(blocker: Blocker) -> Blocker:
     return blocker if is_kept else blocker.without(Act.EXCLUDE)
 
 
-def with_consistent_advice(blockers: Collection[Blocker]) -> list[Blocker]:
-    """Return the blockers without the advice to wait for a rollout, if any needs an operator."""
-    if all(blocker.in_progress and not blocker.is_overdue for blocker in blockers):
+def with_consistent_advice(
+    blockers: Collection[Blocker], *, is_degraded: bool = False
+) -> list[Blocker]:
+    """Return the blockers without "no action needed", if any needs an operator or clients suffer."""
+    can_wait = all(
+        blocker.ways[0].act == Act.WAIT and not blocker.is_urgent for blocker in blockers
+    )
+    if can_wait and not is_degraded:
         return list(blockers)
-    see = look("see the other reasons")
-    return [
-        replace(one, ways=(see, *(way for way in one.ways[1:] if way != ASK_WHY)))
-        if one.code is under_way.code
-        else one
-        for one in blockers
-    ]
+    see = wait() if can_wait else look("see the other reasons")
+    shown = []
+    for blocker in blockers:
+        first, *others = blocker.ways
+        if blocker.code is under_way.code and not (can_wait and first != NO_ACTION):
+            first = see
+        ways = (wait() if first == NO_ACTION else first, *(way for way in others if way != ASK_WHY))
+        shown.append(replace(blocker, ways=ways))
+    return shown

@@ -127,6 +127,13 @@ def has_failed_verify(member: Member) -> bool:
     return member.installed.is_same_build(progress.version)  # else it was replaced by hand
 
 
+def failure_text(member: Member) -> str:
+    """Complete a sentence about a member whose program fails."""
+    if fails_requests(member):
+        return f"has failed {member.process.failed} of {member.process.answered} requests"
+    return "is unhealthy" if is_unhealthy(member) else "has failed its verify step"
+
+
 def serves_nobody(member: Member) -> bool:
     """True if the program is broken in a way that leaves it of no use to its clients.
 

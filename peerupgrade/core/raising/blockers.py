@@ -24,13 +24,11 @@ from peerupgrade.core.data.progress import (
     members_with_hooks,
 )
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
-from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import holds_acting_version, is_in_doubt
 from peerupgrade.core.model.snapshot import (
     FormedSnapshot,
@@ -41,7 +39,6 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, Ways, run
 from peerupgrade.core.raising.bake import bake_blockers, proven_version
 from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import withdrawal_blockers
@@ -590,40 +587,21 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
         return []
     installed, blockers = groups.by_installed(snapshot), []
     older = frozenset[str]().union(*(names for version, names in installed if version < highest))
-    doubt, ways = _doubt_about(snapshot, record, highest, older) if older - expected else ("", ())
-    older -= expected
+    older, last = older - expected, record.rollout_end
+    was_downgrade = last is not None and last.kind is RolloutKind.DOWNGRADE
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     for member in groups.by_name(snapshot, older | standby):
         if is_below_acting(record, member):
             blockers.append(members.below_acting(record, member))
         elif member.id in older:
             since_ms = record.upgrade.started_at_ms if record.upgrade else 0
-            blocker = members.older_version(
-                member, highest, since_ms or member.changed_at_ms, *ways
-            )
-            blockers.append(blocker.noting(doubt, doubt) if doubt else blocker)
+            since_ms = since_ms or member.changed_at_ms
+            went_back = was_downgrade and last is not None and member.installed == last.version
+            blockers.append(members.older_version(member, highest, since_ms, went_back=went_back))
         oldest = min(record.acting, record.data)
         if member.membership is MembershipState.STANDBY and member.lowest > oldest:
             blockers.append(members.too_new(record, member))
     return blockers
-
-
-def _doubt_about(
-    snapshot: Snapshot, record: FormedRecord, newest: Version, older: AbstractSet[str]
-) -> tuple[str, Ways]:
-    """Say why the `older` members should not simply get the newest release, and what helps."""
-    last, holders = record.rollout_end, snapshot.members.keys() - older
-    if last is None:
-        return "", ()
-    if last.phase is RolloutPhase.ROLLING_BACK and (left_out := holders & set(last.skipped)):
-        return f"the last rollback has left out {names_in_prose(left_out)}", (ROLL_OUT_FIX,)
-    if is_given_up(record, newest):
-        removal = ROLL_BACK.to(f"remove it from {groups.join_members(snapshot, holders)}")
-        return f"{newest} was given up", (removal, ROLL_OUT_FIX)
-    if last.kind is RolloutKind.DOWNGRADE and last.version == lowest_installed(snapshot):
-        ways = (run(Act.ROLLBACK, last.version), run(Act.ROLL_OUT, newest))
-        return f"the rollback to {last.version} is incomplete", ways
-    return "", ()
 
 
 def all_blockers(

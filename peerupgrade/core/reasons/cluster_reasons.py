@@ -6,14 +6,16 @@ from collections.abc import Sequence
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.holds import Freeze
-from peerupgrade.core.model.member import Crash
+from peerupgrade.core.model.member import Crash, Member
 from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rules import rule_text
+from peerupgrade.core.model.service import failure_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     DEPLOY_FIX,
     ROLL_BACK,
+    ROLL_OUT_FIX,
     Act,
     If,
     Ways,
@@ -84,7 +86,7 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
 
 @reason("Roll back, or fix the cause; or overrule it with `bake end`.")
 def requests_fail(record: ClusterRecord, version: Version, counts: str) -> Blocker:
-    """Most requests to a member fail, so the bake time does not run (R69)."""
+    """Most requests to a member fail, which also keeps a bake time from running (R69)."""
     return Blocker(
         requests_fail.code,
         "",
@@ -96,6 +98,13 @@ def requests_fail(record: ClusterRecord, version: Version, counts: str) -> Block
             run(Act.END_BAKE).only(If.TRUSTED),
         ),
     )
+
+
+def requests_fail_on(member: Member) -> Blocker:
+    """Return the blocker for a member that fails most requests, outside of any bake time."""
+    evidence = f"{member.id} has {member.installed}, and {failure_text(member)}"
+    ways = (fix("fix what the log of {nodes} shows", member.id), ROLL_BACK, ROLL_OUT_FIX)
+    return Blocker(requests_fail.code, member.id, member.changed_at_ms, evidence, ways)
 
 
 @reason("Wait.", Trait.IN_PROGRESS)

@@ -12,6 +12,7 @@ from peerupgrade.core.model.record import ClusterRecord, FormedRecord, Repartiti
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     ROLL_BACK,
+    ROLL_OUT_FIX,
     Act,
     If,
     Way,
@@ -41,17 +42,21 @@ def _has_not(code: Code, name: str, since_ms: int, done: str) -> Blocker:
 
 
 @reason("Upgrade it, or exclude it.", Trait.MEMBER | Trait.IN_ROLLOUT | Trait.EXPECTED)
-def older_version(member: Member, highest: Version, since_ms: int, *ways: Way) -> Blocker:
+def older_version(
+    member: Member, highest: Version, since_ms: int, *, went_back: bool = False
+) -> Blocker:
     """A member still has an older release.
 
-    `highest` is the newest version that any member has. If `ways` are given, that version is in
-    doubt, and they replace the advice to install it.
+    `highest` is the newest version that any member has. `went_back` says that this member got its
+    release from a downgrade that has not reached all others.
     """
     name, state = member.id, f"{member.installed} installed, but the newest version is {highest}"
-    if not ways and member.ephemeral:
+    ways: Ways = (install(highest, name), exclude(name))
+    if member.ephemeral:
         deploy = "let the platform finish its deploy, which must include workers and cron jobs"
         ways = (install(highest, name, words=deploy),)
-    ways = ways or (install(highest, name), exclude(name))
+    elif went_back:
+        ways = (run(Act.ROLLBACK, member.installed), run(Act.ROLL_OUT, highest))
     evidence, plural = f"{name} has {state}", f"{{nodes}} have {state}"
     return Blocker(older_version.code, name, since_ms, evidence, ways, plural=plural)
 
@@ -297,10 +302,11 @@ def program_unhealthy(member: Member) -> Blocker:
     name, turn = member.id, member.turn_progress
     is_new = member.operating is not None and member.operating < member.installed
     ways: Ways = (fix("fix the program or its release on {nodes}", name),)
+    if is_new or (turn is not None and turn.before < turn.version == member.installed):
+        ways += (ROLL_BACK,)
+    ways += (ROLL_OUT_FIX,)
     if member.health.state is HealthState.UNKNOWN:
         ways = (wait("wait: a program counts as started after it has run for a while"), *ways)
-    elif is_new or (turn is not None and turn.before < turn.version == member.installed):
-        ways += (ROLL_BACK,)
     return Blocker(
         program_unhealthy.code,
         name,

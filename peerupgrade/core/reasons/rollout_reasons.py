@@ -312,7 +312,7 @@ def _decide(name: str, progress: TurnProgress, first: Way) -> Ways:
     if progress.replaces_half and progress.step is TurnStep.INSTALL:
         return retry, install(progress.version, name).before(_skip(name, "--now"))
     if progress.is_undoing:
-        return retry, _skip(name, "--now").to(f"accept that it may start {progress.before}")
+        return retry, _skip(name, "--now").only(If.TRUSTED).to(f"let it start {progress.before}")
     return retry, _skip(name), *_or_end(progress)
 
 
@@ -327,8 +327,9 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     if progress.kind.keeps_version:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
-    skip = _skip(name, "--now").to("end the step and leave {nodes} out")
-    ways = (NO_ACTION, skip) if responds else (wait(), skip, start(name), exclude(name))
+    ways: Ways = (NO_ACTION,) if responds else (wait(), start(name), exclude(name))
+    if not (progress.partly_installed or progress.is_undoing):  # else half a release would serve
+        ways += (_skip(name, "--now").to("end the step and leave {nodes} out"),)  # mutant: R80 half
     return Blocker(step_runs.code, name, member.changed_at_ms, evidence, ways)
 
 
@@ -427,13 +428,13 @@ def verify_failed(member: Member) -> Blocker:
         name,
         member.changed_at_ms,
         f"{name} runs {member.installed}, whose verify step has failed: {progress.verify_failure}",
-        (ROLL_OUT_FIX, again),
+        (again, ROLL_BACK, ROLL_OUT_FIX),
     )
 
 
 def _down(member: Member, evidence: str) -> Blocker:
     name = member.id
-    ways = (start(name), _skip(name), exclude(name))
+    ways = (start(name), exclude(name), _skip(name))
     return Blocker(member_down.code, name, member.changed_at_ms, evidence, ways)
 
 

@@ -21,11 +21,22 @@ from peerupgrade.core.messages.requests import (
     SetRollout,
 )
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, ASK_WHY, Act, Refusal, Way, Ways
+from peerupgrade.core.model.ways import (
+    A_WORKING_RELEASE,
+    ASK_WHY,
+    DEPLOY_FIX,
+    ROLL_OUT_FIX,
+    Act,
+    Refusal,
+    Way,
+    Ways,
+    install,
+)
 from peerupgrade.core.raising.freezes import RemoveFreeze
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.members import are_all_left_alone
 from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.errors import RefusedError, UnknownMemberError
 
@@ -80,17 +91,26 @@ class Offers:
 
     def _offer(self, way: Way) -> Way | None:
         snapshot = self._snapshot
+        if way.words or snapshot.record is None:
+            return way
+        if not snapshot.verified:  # members may be excluded once they have had time to report
+            is_early = snapshot.record.identity or snapshot.now_ms < snapshot.quarantine_until_ms
+            return way if way.act == Act.EXCLUDE and not is_early else None
         if not is_formed(snapshot):
             return way
+        record, target = snapshot.record, rollback_target(snapshot)
+        on_platform = are_all_left_alone(snapshot.members.values())
         if way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments):
-            target = rollback_target(snapshot)
             if target is None:
                 return None
+            if on_platform and target >= record.acting:
+                return install(target, words=f"let the platform deploy {target} again")
             way = replace(way, arguments=(str(target), *way.arguments))
-        command = command_of(way, snapshot.record.scheme, "")
+        if way == ROLL_OUT_FIX:
+            return DEPLOY_FIX if on_platform else None if record.rollout is not None else way
+        command = command_of(way, record.scheme, "")
         if command is None:
-            is_open = way.act != Act.ROLL_OUT or snapshot.record.rollout is None
-            return way if is_open else None
+            return way
         try:
             commands.apply_command(snapshot, command)
         except (RefusedError, UnknownMemberError):

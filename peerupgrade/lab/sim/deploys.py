@@ -66,11 +66,24 @@ class _Platform(World):
     """A world whose new containers get the present release."""
 
     release: _Release = field(default_factory=_Release)
+    deployed: dict[str, _Release] = field(default_factory=dict)  # by the text of its version
+
+    def install_by_hand(self, machine: Machine, version: str) -> None:
+        """Replace a container. A version that was never deployed stands for a fix."""
+        self.release = self.deployed.get(version, self.release)
+        self.restart(machine)
+
+    def end_faults(self) -> None:
+        """Let no contraction be due any more, because only the story runs them."""
+        World.end_faults(self)
+        for machine in self.machines.values():
+            self.feed(machine, inputs.ContractionWaits(""))
 
     def configured(self, config: NodeConfig) -> NodeConfig:
         """Give a node the changes and the contractions of the release."""
         scheme = parse_changes(",".join(self.release.changes))
         lowest, installed = map(scheme.parse, scheme.ends)
+        self.deployed[installed.text] = self.release
         steps = {announcement("", self.release.contractions): frozenset([installed])}
         return replace(config, scheme=scheme.text, installed=installed, lowest=lowest, steps=steps)
 

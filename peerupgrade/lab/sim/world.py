@@ -411,7 +411,13 @@ class World(Kernel):
         for machine in machines:
             machine.spoiled = None
 
-    def install_by_hand(self, machine: Machine, release: int) -> None:
+    def install_by_hand(self, machine: Machine, version: str) -> None:
         """Install a release completely, and start the node with it."""
         machine.spoiled = None
-        self.restart(machine, release)
+        self.restart(machine, self.config.versions.index(version))
+
+    def run_for(self, duration_s: float) -> None:
+        """Let time pass."""
+        until_s = self.agenda.now_s + duration_s
+        while self.agenda.run_next(until_s):
+            pass

@@ -19,7 +19,12 @@ from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.explain.node_status import NodeStatus, local_blockers, node_status
+from peerupgrade.core.explain.node_status import (
+    NodeStatus,
+    for_visitor,
+    local_blockers,
+    node_status,
+)
 from peerupgrade.core.explain.notifications import Notification
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.why import explain
@@ -41,7 +46,6 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible, latest_scheme, parse_scheme
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import start
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.reasons import node_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -241,7 +245,7 @@ class Operations:
         blockers = self._local_blockers(failure, live, now_ms)
         liveness = self._judge(snapshot, now_ms, failure) if snapshot is not None else ALL_ALIVE
         if snapshot is not None and not self.core.config.joins:
-            blockers = _for_visitor(blockers, snapshot)
+            blockers = for_visitor(blockers, snapshot)
         blockers = explain(snapshot, now_ms, liveness, self.gossip(), blockers)
         note = masked(_store_note(failure, live))
         return ClusterReport(tuple(blockers), live, as_of_ms, note, snapshot, now_ms, liveness)
@@ -585,27 +589,6 @@ class Operations:
             some = sort_naturally(able)[:_HINTED_MAX]
             hint = f"ask a node that has them: --node {' or --node '.join(some)}"
         return RefusedError(f"node {self._name!r} {reason}", rule=Rule.NO_CODECS, hint=hint)
-
-
-def _for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
-    """Adapt the problem "no master" for a command that reads the store without a running node.
-
-    `own` lists what blocks an upgrade, as seen by the command's temporary node, and the adapted
-    list is returned. A temporary node cannot become master, so the advice to start a real node is
-    added. If the cluster has no members, such as a service that is scaled to zero, it needs no
-    master, and the problem is dropped.
-    """
-    corrected = []
-    for blocker in own:
-        if blocker.code is not node_reasons.no_master.code:
-            corrected.append(blocker)
-        elif snapshot.members:
-            ways = (start(words="start a node, if none runs"), *blocker.ways)
-            evidence = blocker.evidence
-            if all(member.has_lease_ended(snapshot.now_ms) for member in snapshot.members.values()):
-                evidence = "there is no master, and the leases of all members have ended"
-            corrected.append(replace(blocker, evidence=evidence, ways=ways))
-    return corrected
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:

@@ -39,7 +39,6 @@ from peerupgrade.lab.sim.world import World
 _LOOK_S = 4.0
 _PATIENCE_S = 1500.0  # longer than the time limit of a step, twice
 _WELL_S = 16.0  # by then, a release that fails only later has done so
-_PASSES_S = 45.0  # a screen may take a fault for a restart for this long
 _CALM = ("All is well", "In progress")
 _BY = "operator"
 
@@ -119,6 +118,10 @@ class Following:
         world.narrate(f"the operator arrives; gone for good: {[one.name for one in operator.gone]}")
         self._coverage.note("S65")
         refusal = self._try_a_command() if rng.random() < 0.5 else None
+        if refusal is None and rng.random() < 0.1:
+            world.narrate("the store is down")
+            world.store.up = False
+            world.run_for(rng.uniform(1.0, 20.0))
         report = operator.why()
         ways = [(one, way) for one in refusal or operator.advice(report) for way in one.ways]
         if possible := [
@@ -127,7 +130,7 @@ class Following:
             self._follow(report, *rng.choice(possible))
         end_s, well_s = world.agenda.now_s + _PATIENCE_S, 0.0
         while well_s < _WELL_S:
-            self._wait(_LOOK_S)
+            world.run_for(_LOOK_S)
             report = operator.why()
             headline = operator.headline(report)
             self._check_calm(report, headline)
@@ -137,11 +140,6 @@ class Following:
                 left = "; ".join(f"{one.evidence} -> {one.remedy}" for one in report.blockers)
                 invariant = "S67" if headline.startswith(_CALM) else "S65"
                 require(f"{invariant}: the advice leads nowhere. {headline}. {left}")
-
-    def _wait(self, duration_s: float) -> None:
-        until_s = self.world.agenda.now_s + duration_s
-        while self.world.agenda.run_next(until_s):
-            pass
 
     def _try_a_command(self) -> list[Advice] | None:
         """Give a command that nobody has advised, and return the advice of its refusal."""
@@ -160,7 +158,7 @@ class Following:
                 EndBake(_BY),
             )
         )
-        if world.store.verified_record is None or world.config.bake_s:
+        if world.config.bake_s:
             return None
         try:
             self._operator.order(command)
@@ -169,7 +167,7 @@ class Following:
         except (RefusedError, UnknownMemberError):
             return None
         world.narrate(f"the operator orders {command}")
-        self._wait(rng.uniform(0.0, 12.0))
+        world.run_for(rng.uniform(0.0, 12.0))
         return None
 
     def _follow_first(self, report: ClusterReport) -> bool:
@@ -182,7 +180,7 @@ class Following:
         return False
 
     def _follow(self, report: ClusterReport, advice: Advice, way: Way) -> None:
-        world, state = self.world, " ".join(sorted({one.code for one in report.blockers}))
+        state = " ".join(sorted({one.code for one in report.blockers}))
         self.pairs.add((state, advice.source, way.act))
         if way.act == Act.WAIT:
             return
@@ -194,9 +192,9 @@ class Following:
         had = {machine: machine.version for machine in serving}
         self._operator.follow(advice.source, way)
         for machine, release in had.items():
-            if machine.version != release:
+            if machine.version != release and way.act == Act.INSTALL:
                 self._check_spread(machine, machine.version)
-        if len(serving) == 1 and not self._serving():
+        if len(serving) == 1 and way.nodes and not self._serving():
             self._check_last(serving[0])
 
     # --- the checks -------------------------------------------------------------------------------
@@ -250,7 +248,7 @@ class Following:
 
     def _check_calm(self, report: ClusterReport, headline: str) -> None:
         """Check that a calm screen hides no errors, and no need for an operator."""
-        world, members = self.world, self.world.store.state.members
+        members = self.world.store.state.members
         is_calm = headline.startswith(_CALM)
         calming = headline if is_calm else "no action needed"
         is_calm |= any(one.ways[0] == NO_ACTION for one in report.blockers)

@@ -7,24 +7,27 @@ works. That decides whether a way's condition holds, and whether an act is possi
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.api.concerns import shown_headline
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import member_list, upgrade_response
-from peerupgrade.core.explain.node_status import local_blockers, node_status
+from peerupgrade.core.explain.node_status import for_visitor, local_blockers, node_status
 from peerupgrade.core.explain.why import explain
 from peerupgrade.core.liveness.verdicts import NO_EVIDENCE, judge
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import inputs, requests
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.replies import Refused
+from peerupgrade.core.messages.replies import Done, Resolved
 from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, Act, If, Refusal, Way, Ways, start
-from peerupgrade.core.reasons.codes import Blocker
-from peerupgrade.core.refusals import refusal_error
+from peerupgrade.core.model.ways import A_WORKING_RELEASE, Act, If, Way, Ways, start
+from peerupgrade.core.reasons.node_reasons import no_master, store_unreachable
+from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, StartRollout
 from peerupgrade.core.rollout.offers import carry_out, command_of
 from peerupgrade.errors import RefusedError, UnknownMemberError
@@ -34,6 +37,7 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.world import World
 
 _BY = "operator"
+_REPAIR_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +65,10 @@ class Operator:
     def why(self) -> ClusterReport:
         """Ask a running node, if there is one, what `peerupgrade why` asks."""
         world, seen = self.world, self.state()
-        own, evidence = list[Blocker](), NO_EVIDENCE
-        asked = next((one for one in world.machines.values() if _is_admitted(one)), None)
+        own, evidence = for_visitor([no_master("", None, 0)], seen), NO_EVIDENCE
+        if not world.store.up:
+            own = [store_unreachable("", "", 0)]
+        asked = next((one for one in world.machines.values() if _answers(one)), None)
         if asked is not None and asked.node is not None:
             now_s = world.clock_s(asked)
             own = local_blockers(node_status(asked.node, now_s), seen.now_ms, world.store.up)
@@ -95,17 +101,21 @@ class Operator:
             return any(map(self._is_gone, way.nodes))
         if way.condition == If.TRUSTED and not self._trusts_newest():
             return False
+        if way.act == Act.START and not way.nodes:
+            return any(machine.node is None for machine in machines)
         if way.act in (Act.START, Act.INSTALL):
-            return bool(machines) and (way.act == Act.START or self._release(way) is not None)
+            return bool(machines) and (way.act == Act.START or bool(self._release(way)))
         if way.act == Act.FIX:
-            return world.is_repairable(machines)
+            return world.is_repairable(machines) or not (way.nodes or world.store.up)
         if way.act == Act.ROLL_OUT:
-            return self._release(way) is not None
+            return bool(self._release(way))
         return way.act != Act.LOOK
 
     def _machines(self, way: Way) -> list[Machine]:
         """Return the machines that a way is about, as far as they exist."""
-        names = way.nodes or self.world.store.state.members or self.world.machines
+        names: Iterable[str] = way.nodes or self.world.machines
+        if way.act == Act.INSTALL and not way.nodes:
+            names = self.world.store.state.members or names
         found = (self.world.machines.get(name) for name in names)
         return [one for one in found if one is not None and one not in self.gone]
 
@@ -127,19 +137,16 @@ class Operator:
         is_rejected = record is not None and is_given_up(record, world.versions[newest])
         return not (is_rejected or world.is_bad(newest))
 
-    def _release(self, way: Way) -> int | None:
-        """Return the release that a way names, or the next one that works if it leaves a choice."""
-        world, texts = self.world, self.world.config.versions
+    def _release(self, way: Way) -> str:
+        """Return the release that a way names, or the next one that works; "" if there is none."""
+        world, record = self.world, self.world.store.state.record
         if way.arguments[0] != A_WORKING_RELEASE:
-            return texts.index(way.arguments[0]) if way.arguments[0] in texts else None
+            return way.arguments[0]
         newest = max(machine.version for machine in world.machines.values())
-        record = world.store.state.record
-        for release in range(newest + 1, len(texts)):
-            if not (
-                world.is_bad(release) or (record and is_given_up(record, world.versions[release]))
-            ):
-                return release
-        return None
+        for release, version in list(enumerate(world.versions))[newest + 1 :]:
+            if not (world.is_bad(release) or (record and is_given_up(record, version))):
+                return version.text
+        return ""
 
     # --- acting -----------------------------------------------------------------------------------
 
@@ -153,48 +160,58 @@ class Operator:
             self.world.narrate(
                 f"the operator follows {source}: {way.act} {way.nodes} {way.arguments}"
             )
+        pause = self._pause()
         try:
             self._do(way)
         except (RefusedError, UnknownMemberError) as error:
             require(f"S64: {source} advises `{way.act}`, which is refused: {error.message}")
         for following in way.then:
-            self.follow(source, following)
+            if following.act == Act.RESUME:  # a person sees to it that the repair has worked
+                self.world.run_for(_REPAIR_S)
+            if following.act != Act.RESUME or self._pause() == pause:
+                self.follow(source, following)
+
+    def _pause(self) -> Hold | None:
+        record = self.world.store.state.record
+        return record.rollout.pause if record is not None and record.rollout else None
 
     def order(self, command: OperatorCommand) -> None:
         """Give a command, and raise its refusal."""
+        if self.world.store.verified_record is None:
+            raise unverified_error()
         self._ask(carry_out(self.state(), command))
 
     def _do(self, way: Way) -> None:
-        world, record, machines = self.world, self.world.store.state.record, self._machines(way)
-        match way.act:
-            case Act.WAIT | Act.LOOK:
-                pass
-            case Act.FIX:
-                world.repair(machines)
-            case Act.START:
-                for machine in (one for one in machines if way.nodes or one.node is None):
-                    world.restart(machine)
-            case Act.INSTALL:
-                for machine in (
-                    one for one in machines if way.nodes or one.version != self._release(way)
-                ):
-                    world.install_by_hand(machine, self._release(way) or 0)
-            case Act.RESET | Act.UPDATE:
-                (machine,) = machines
-                if way.act == Act.RESET:
-                    machine.disk, machine.disk_lost = PersistedState(), True
-                machine.level += way.arguments.count("newer") - way.arguments.count("older")
+        world, record = self.world, self.world.store.state.record
+        if way.words:
+            self._do_outside(way, self._machines(way))
+        elif way.act == Act.ROLL_OUT:
+            self.order(StartRollout(parse_version(self._release(way)), _BY))
+        elif way.act == Act.RESIGN:
+            for machine in self._machines(way):
+                world.feed(machine, inputs.Resign())
+        elif command := record and command_of(way, record.scheme, _BY):
+            self.order(command)
+        else:
+            for request in self._requests(way):
+                self._ask(request)
+
+    def _do_outside(self, way: Way, machines: list[Machine]) -> None:
+        world = self.world
+        if way.act == Act.FIX and not (way.nodes or world.store.up):
+            world.store.restart()
+            world.network.resubscribe(*world.machines.values())
+        elif way.act == Act.FIX:
+            world.repair(machines)
+        for machine in machines:
+            if way.act == Act.INSTALL:
+                world.install_by_hand(machine, self._release(way))
+            elif way.act == Act.RESET:
+                machine.disk, machine.disk_lost = PersistedState(), True
+            elif way.act == Act.UPDATE:
+                machine.level += 1 if way.arguments == ("newer",) else -1
+            if way.act in (Act.START, Act.RESET, Act.UPDATE) and (way.nodes or not machine.node):
                 world.restart(machine)
-            case Act.ROLL_OUT:
-                self.order(StartRollout(world.versions[self._release(way) or 0], _BY))
-            case Act.RESIGN:
-                for machine in machines:
-                    world.feed(machine, inputs.Resign())
-            case _ if command := record and command_of(way, record.scheme, _BY):
-                self.order(command)
-            case _:
-                for request in self._requests(way):
-                    self._ask(request)
 
     def _requests(self, way: Way) -> list[requests.Request]:
         """Return the requests of a command on which only the store decides."""
@@ -209,8 +226,7 @@ class Operator:
             return [requests.ReturnSlot(way.nodes[0], _BY, outcome)]
         if way.act == Act.SKIP_MIGRATION:
             version, name = way.arguments[0].split()
-            release = self.world.versions[self.world.config.versions.index(version)]
-            return [requests.SkipMigration(release, name, _BY)]
+            return [requests.SkipMigration(parse_version(version), name, _BY)]
         known: dict[str, requests.Request] = {
             Act.HOLD: requests.SetHold(_BY, "checking"),
             Act.RELEASE: requests.ReleaseHold(_BY),
@@ -220,13 +236,13 @@ class Operator:
         return [known[way.act]]
 
     def _ask(self, request: requests.Request) -> None:
-        reply = self.world.execute(request, _BY)
-        if isinstance(reply, Refused):
-            raise Refusal(f"by the store's rule {reply.rule}", reply.rule)
+        reply = self.world.execute(request, _BY) if self.world.store.up else None
+        if not isinstance(reply, Done | Resolved):
+            raise RefusedError(f"the store answers {getattr(reply, 'rule', type(reply).__name__)}")
 
 
-def _is_admitted(machine: Machine) -> bool:
-    return machine.node is not None and machine.node.membership.registered
+def _answers(machine: Machine) -> bool:
+    return machine.node is not None and machine.node.membership.refusal is None
 
 
 def _error_of(machine: Machine) -> Advice | None:

@@ -73,6 +73,11 @@ class Hosts(World):
         """Return the error of a health probe; "" if it succeeds."""
         return "" if machine.has_program or self.programs.answers_probes(machine) else "no answer"
 
+    def end_faults(self) -> None:
+        """End an outage outside of the programs, too. A source that is gone must be repaired."""
+        World.end_faults(self)
+        self.programs.has_outage = False
+
     def works(self, machine: Machine) -> bool:
         """Ask the program; an embedded node is its own."""
         return World.works(self, machine) if machine.has_program else self.programs.works(machine)
@@ -92,7 +97,10 @@ class Hosts(World):
         return is_everywhere and not self.programs.flaws.get(release, Flaw.NONE).is_harmless
 
     def is_repairable(self, machines: Sequence[Machine]) -> bool:
-        """Nobody can repair a release."""
+        """Nobody can repair a release, or what it does to the others."""
+        flaws = map(self.programs.flaw_on, self.machines.values())
+        if any(flaw.harms_others for flaw in flaws) and not all(map(self.works, machines)):
+            return False
         return not any(self.is_bad(machine.version) for machine in machines)
 
     def repair(self, machines: Sequence[Machine]) -> None:
@@ -109,11 +117,11 @@ class Hosts(World):
             ):
                 self.programs.launch(machine)
 
-    def install_by_hand(self, machine: Machine, release: int) -> None:
+    def install_by_hand(self, machine: Machine, version: str) -> None:
         """Replace half a release, too."""
         self.programs.half_installed.discard(machine.name)
-        self.downloads.add((machine.name, release))
-        self.restart(machine, release)
+        self.downloads.add((machine.name, self.config.versions.index(version)))
+        World.install_by_hand(self, machine, version)
 
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
         """Run steps and checks against the programs, and everything else as in any world."""

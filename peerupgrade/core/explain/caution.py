@@ -1,0 +1,134 @@
+"""Keeps advice from spreading a bad release, or taking down the last host that serves (R80).
+
+Theory of operation: a blocker knows only its own member, so its ways on can be right for that
+member and wrong for the cluster. "Install the newest release" is harmful while that release crashes
+elsewhere. All advice therefore passes through here, where the whole cluster is known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from peerupgrade.core.liveness.verdicts import Liveness
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.service import (
+    Service,
+    fails_requests,
+    has_failed_verify,
+    is_drained,
+    is_in_doubt,
+    is_unhealthy,
+    service_of,
+)
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, Ways, wait
+from peerupgrade.core.raising.blockers import highest_installed
+from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.rollout.bystanders import failed_bystanders
+
+_INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
+_GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
+_TRIES_RELEASE = (TurnStep.RESTART, TurnStep.RETURN, TurnStep.VERIFY)
+
+
+def failing_members(snapshot: Snapshot, liveness: Liveness) -> list[Member]:
+    """Return the members that are in service, although their program is known to fail."""
+    failing = groups.members_where(snapshot, _fails)
+    return [member for member in failing if _is_in_service(member) and liveness.is_alive(member.id)]
+
+
+def _is_in_service(member: Member) -> bool:
+    return member.membership is MembershipState.SERVING and not is_drained(member)
+
+
+def _fails(member: Member) -> bool:
+    return is_unhealthy(member) or fails_requests(member) or has_failed_verify(member)
+
+
+def _has(release: Version, member: Member) -> bool:
+    return member.installed == release
+
+
+def _fails_with(release: Version, member: Member) -> bool:
+    turn = member.turn_progress
+    if turn and turn.version == release and turn.state is TurnState.FAILED:
+        return turn.step in _TRIES_RELEASE
+    return _has(release, member) and _fails(member)
+
+
+def with_caution(
+    blockers: Iterable[Blocker], snapshot: FormedSnapshot, liveness: Liveness
+) -> Iterator[Blocker]:
+    """Yield the blockers without the ways that would do harm, and with a way back instead."""
+    release, doubt = _bad_release(snapshot)
+    for blocker in blockers:
+        if doubt and any(_spreads(way, release) for way in blocker.ways):
+            yield _going_back(blocker, release, doubt)  # mutant: R80 spread
+        elif any(_takes_last(way, snapshot, liveness) for way in blocker.ways):
+            kept = (way for way in blocker.ways if not _takes_last(way, snapshot, liveness))
+            first = wait("wait until another node serves")
+            yield replace(blocker, ways=(first, *kept))  # mutant: R80 last
+        else:
+            yield blocker
+
+
+def _bad_release(snapshot: FormedSnapshot) -> tuple[Version | None, str]:
+    """Return the release that the cluster is heading for, and what speaks against it, or ""."""
+    record, release = snapshot.record, highest_installed(snapshot)
+    if record.rollout is not None and not record.rollout.kind.keeps_versions:
+        if record.rollout.rollback:
+            return None, ""
+        release = record.rollout.version
+    if release is None or (release <= record.acting and record.rollout is None):
+        return None, ""
+    if is_given_up(record, release):
+        holders = groups.names_where(snapshot, _has, release)
+        return (
+            release,
+            f"{release} was given up, and is on {groups.join_members(snapshot, holders)}",
+        )
+    if failing := groups.names_where(snapshot, _fails_with, release):
+        return release, f"{release} fails on {groups.join_members(snapshot, failing)}"
+    if has_rollout(snapshot) and failed_bystanders(snapshot):
+        return release, f"older nodes fail beside {release}"
+    is_crashing = any(crash.installed == release for crash in snapshot.crashes)
+    return release, f"{release} has crashed" if is_crashing else ""
+
+
+def _spreads(way: Way, release: Version | None) -> bool:
+    if way.act in _INSTALLS:
+        return way.arguments[0] == str(release)
+    return way.act in _GOES_ON and not way.condition
+
+
+def _going_back(blocker: Blocker, release: Version | None, doubt: str) -> Blocker:
+    kept: Ways = tuple(way for way in blocker.ways if not _spreads(way, release))
+    risky = [
+        way.only(If.TRUSTED) for way in blocker.ways if way.act in _GOES_ON and way not in kept
+    ]
+    if _spreads(blocker.ways[0], release):
+        blocker, kept = blocker.noting(doubt, doubt), (ROLL_BACK, ROLL_OUT_FIX, *kept)
+    return replace(blocker, ways=(*kept, *risky))
+
+
+def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
+    """True if a way would stop the only member that serves, while the cluster has others."""
+    if way.act == Act.CHANGE and way.arguments[0] == "--budget":
+        return int(way.arguments[1]) >= len(snapshot.members)
+    if way.act != Act.INSTALL or len(way.nodes) != 1 or len(snapshot.members) == 1:
+        return False
+    idle = groups.names_where(snapshot, _is_idle, groups.record_without_turns(snapshot))
+    down = idle | liveness.unreachable
+    return len(down) == len(snapshot.members) - 1 and way.nodes[0] not in down
+
+
+def _is_idle(record: ClusterRecord, member: Member) -> bool:
+    is_up = service_of(record, member) in (Service.SERVING, Service.SWITCHING)
+    return not is_up or is_in_doubt(member)
