@@ -32,9 +32,11 @@ from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, W
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.bystanders import failed_bystanders
+from peerupgrade.core.rollout.members import pending_names
 
 _INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
+_WAIT = wait("wait until another node serves")
 _TRIES_RELEASE = (TurnStep.RESTART, TurnStep.RETURN, TurnStep.VERIFY)
 
 
@@ -68,15 +70,14 @@ def with_caution(
 ) -> Iterator[Blocker]:
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
     release, doubt = _bad_release(snapshot)
-    for blocker in blockers:
-        if doubt and any(_spreads(way, release) for way in blocker.ways):
-            yield _going_back(blocker, release, doubt)  # mutant: R80 spread
-        elif any(_takes_last(way, snapshot, liveness) for way in blocker.ways):
-            kept = (way for way in blocker.ways if not _takes_last(way, snapshot, liveness))
-            first = wait("wait until another node serves")
-            yield replace(blocker, ways=(first, *kept))  # mutant: R80 last
-        else:
-            yield blocker
+    for found in blockers:
+        kept = tuple(way for way in found.ways if not _takes_last(way, snapshot, liveness))
+        blocker = replace(found, ways=kept or (_WAIT,))  # mutant: R80 last
+        if doubt and any(_spreads(way, release) for way in found.ways):
+            blocker = _going_back(
+                blocker, release, doubt, _spreads(found.ways[0], release)
+            )  # mutant: R80 spread
+        yield blocker
 
 
 def _bad_release(snapshot: FormedSnapshot) -> tuple[Version | None, str]:
@@ -108,12 +109,12 @@ def _spreads(way: Way, release: Version | None) -> bool:
     return way.act in _GOES_ON and not way.condition
 
 
-def _going_back(blocker: Blocker, release: Version | None, doubt: str) -> Blocker:
-    kept: Ways = tuple(way for way in blocker.ways if not _spreads(way, release))
+def _going_back(blocker: Blocker, release: Version | None, doubt: str, was_first: bool) -> Blocker:
+    kept: Ways = tuple(way for way in blocker.ways if not _spreads(way, release) and way != _WAIT)
     risky = [
         way.only(If.TRUSTED) for way in blocker.ways if way.act in _GOES_ON and way not in kept
     ]
-    if _spreads(blocker.ways[0], release):
+    if was_first:
         blocker, kept = blocker.noting(doubt, doubt), (ROLL_BACK, ROLL_OUT_FIX, *kept)
     return replace(blocker, ways=(*kept, *risky))
 
@@ -122,11 +123,16 @@ def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
     """True if a way would stop the only member that serves, while the cluster has others."""
     if way.act == Act.CHANGE and way.arguments[0] == "--budget":
         return int(way.arguments[1]) >= len(snapshot.members)
-    if way.act != Act.INSTALL or len(way.nodes) != 1 or len(snapshot.members) == 1:
+    if way.act not in (Act.INSTALL, Act.SKIP) or len(way.nodes) != 1 or len(snapshot.members) == 1:
         return False
     idle = groups.names_where(snapshot, _is_idle, groups.record_without_turns(snapshot))
     down = idle | liveness.unreachable
-    return len(down) == len(snapshot.members) - 1 and way.nodes[0] not in down
+    if len(down) != len(snapshot.members) - 1:
+        return False
+    (last,) = snapshot.members.keys() - down
+    if way.act == Act.INSTALL:
+        return way.nodes == (last,)
+    return way.nodes != (last,) and last in pending_names(snapshot)  # a skip frees the budget
 
 
 def _is_idle(record: ClusterRecord, member: Member) -> bool:

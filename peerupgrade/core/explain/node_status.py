@@ -240,9 +240,7 @@ def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:
     if status.state is NodeState.EXCLUDED:
         way = start(name, words="start {nodes} again: it is admitted as a new incarnation")
     elif status.state is NodeState.AWAY:
-        way = wait(
-            "wait for the end of its upgrade, if one is running; or start {nodes} again", name
-        )
+        way = start(name, words="start {nodes} again, unless its program has asked for this")
     elif not store_answers:
         way = fix("start the store, or fix the network to it; the node then continues by itself")
     elif rule == Rule.NAME_TAKEN and status.refusal is not None:

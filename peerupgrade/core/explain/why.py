@@ -53,7 +53,7 @@ from peerupgrade.core.reasons.member_reasons import (
     program_unhealthy,
     suspended,
 )
-from peerupgrade.core.reasons.node_reasons import store_refuses, store_unreachable
+from peerupgrade.core.reasons.node_reasons import no_master, store_refuses, store_unreachable
 from peerupgrade.core.reasons.rollout_reasons import baking, under_way
 from peerupgrade.core.rollout.members import names_in_turn, unfinished_names
 from peerupgrade.core.rollout.offers import Offers
@@ -77,6 +77,8 @@ def explain(
         blockers += _failing_requests(snapshot, liveness, blockers)
         blockers = with_missing_members(blockers, snapshot, liveness, gossip, now_ms)
         blockers = _offered(with_lease_evidence(blockers, snapshot, now_ms), snapshot, liveness)
+        if not snapshot.verified and any(one.code is no_master.code for one in own):
+            blockers = [one.without(Act.EXCLUDE) for one in blockers]  # the store may refuse it
         # The rollout or the new cluster explains better why the node does not operate.
         is_forming = any(one.code is forming.code for one in blockers)
         in_turn = names_in_turn(snapshot)

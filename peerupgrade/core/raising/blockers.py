@@ -555,12 +555,14 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     blockers = []
     if now_ms < snapshot.quarantine_until_ms:
         blockers.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
+    # The record keeps the store's former identity until the first node has noticed the change.
+    since_ms = now_ms if snapshot.record.identity else snapshot.unverified_since_ms
     waiting = [member.id for member in members_by_name(snapshot) if _is_kept_out(snapshot, member)]
     for member in members_by_name(snapshot):
         serves = member.membership is MembershipState.SERVING  # others must be admitted anyway
         attached = member.verification == snapshot.quarantine_until_ms
         if serves and not attached and not member.has_lease_ended(now_ms):  # mutant: R16b
-            blockers.append(members.not_attached(member, snapshot.unverified_since_ms, waiting))
+            blockers.append(members.not_attached(member, since_ms, waiting))
     return blockers
 
 

@@ -14,7 +14,7 @@ from typing import Generic, ParamSpec, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from peerupgrade.core.model.ways import Act, Ways, in_words
+from peerupgrade.core.model.ways import Act, Ways, in_words, wait
 
 _P = ParamSpec("_P")
 _R = TypeVar("_R")
@@ -118,7 +118,7 @@ class Blocker(Struct, frozen=True, gc=False):
     def without(self, *acts: Act) -> Blocker:
         """Return this blocker without the advice to do any of these to its subject."""
         ways = (way for way in self.ways if way.act not in acts or way.nodes != (self.subject,))
-        return replace(self, ways=tuple(ways))
+        return replace(self, ways=tuple(ways) or (wait(),))
 
     @property
     def remedy(self) -> str:

@@ -327,9 +327,8 @@ def step_runs(member: Member, progress: TurnProgress, *, responds: bool) -> Bloc
     if progress.kind.keeps_version:
         what = f"task {progress.task!r}"
     evidence = f"{name}, {what}: {shown_step(progress.step)} {progress.state}{_note(progress)}"
-    ways: Ways = (NO_ACTION,) if responds else (wait(), start(name), exclude(name))
-    if not (progress.partly_installed or progress.is_undoing):  # else half a release would serve
-        ways += (_skip(name, "--now").to("end the step and leave {nodes} out"),)  # mutant: R80 half
+    skip = _skip(name, "--now").to("end the step and leave {nodes} out")
+    ways = (NO_ACTION, skip) if responds else (wait(), start(name), exclude(name), skip)
     return Blocker(step_runs.code, name, member.changed_at_ms, evidence, ways)
 
 
@@ -412,7 +411,8 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
             "fix what it reports: undrain is repeated by itself, within 5 min, or at once if the"
             " agent of {nodes} is started again"
         )
-    ways = (fix(repair, name), *([_skip(name)] if in_rollback else ()), exclude(name))
+    others = (_skip(name),) if in_rollback else (ROLL_BACK, ROLL_OUT_FIX)
+    ways = (fix(repair, name), *others, exclude(name))
     evidence = f"{name} is still drained after its upgrade{why}"
     return Blocker(drained.code, name, member.changed_at_ms, evidence, ways)
 

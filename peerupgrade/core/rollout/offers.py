@@ -7,7 +7,7 @@ operator gives it, so advice and refusals cannot disagree.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import cache
+from functools import cache, cached_property
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from peerupgrade.core.messages.requests import (
     SetRollout,
 )
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
     ASK_WHY,
@@ -36,7 +37,7 @@ from peerupgrade.core.raising.freezes import RemoveFreeze
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.core.rollout.members import are_all_left_alone
+from peerupgrade.core.rollout.members import are_all_left_alone, names_in_turn
 from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.errors import RefusedError, UnknownMemberError
 
@@ -85,6 +86,10 @@ class Offers:
         self._snapshot = snapshot
         self._offered = cache(self._offer)  # many blockers name the same way
 
+    @cached_property
+    def _target(self) -> Version | None:
+        return rollback_target(self._snapshot) if is_formed(self._snapshot) else None
+
     def of(self, ways: Iterable[Way]) -> Ways:
         """Return the ways that are open now, with the version of a rollback named."""
         return tuple(dict.fromkeys(filter(None, map(self._offered, ways))))
@@ -98,7 +103,9 @@ class Offers:
             return way if way.act == Act.EXCLUDE and not is_early else None
         if not is_formed(snapshot):
             return way
-        record, target = snapshot.record, rollback_target(snapshot)
+        if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
+            return None  # mutant: R80 half
+        record, target = snapshot.record, self._target
         on_platform = are_all_left_alone(snapshot.members.values())
         if way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments):
             if target is None:
@@ -116,6 +123,13 @@ class Offers:
         except (RefusedError, UnknownMemberError):
             return None  # mutant: R79
         return way
+
+
+def _would_leave_half(snapshot: Snapshot, way: Way) -> bool:
+    """True if a way interrupts a node that is replacing half a release, which would then serve."""
+    names = way.nodes or names_in_turn(snapshot)
+    turns = (snapshot.members[name].turn_progress for name in names if name in snapshot.members)
+    return any(turn is not None and (turn.is_undoing or turn.replaces_half) for turn in turns)
 
 
 def carry_out(snapshot: Snapshot, command: commands.OperatorCommand) -> CommandRequest:

@@ -15,7 +15,9 @@ from random import Random
 from typing import Protocol
 
 from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.core.messages.inputs import SetAway
 from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.service import (
     fails_requests,
@@ -112,6 +114,8 @@ class Following:
         world, operator, rng = self.world, self._operator, self._rng
         world.observe = self._observe
         world.end_faults()
+        for machine in world.machines.values():
+            world.feed(machine, SetAway(False))
         dead = [machine for machine in world.machines.values() if machine.node is None]
         if dead and len(world.machines) > 1 and rng.random() < 0.5:
             operator.gone.add(rng.choice(dead))
@@ -210,6 +214,7 @@ class Following:
             for machine in world.machines.values()
             if machine.node is not None
             and (member := members.get(machine.name)) is not None
+            and member.membership is MembershipState.SERVING
             and (is_unhealthy(member) or fails_requests(member) or has_failed_verify(member))
             and not world.works(machine)
         ]
@@ -240,10 +245,8 @@ class Following:
         """Check the loss of the last host that serves. Its release may be what breaks the others."""
         world, record = self.world, self.world.store.state.record
         rollout = record.rollout if record is not None else None
-        others = world.store.state.members.keys() - {machine.name}
-        if rollout is not None:  # the operator's own budget may allow for all hosts
-            others -= {turn.node for turn in rollout.turns}
-        if others and not world.is_bad(machine.version):
+        is_chosen = rollout is not None and len(rollout.turns) > 1  # by the operator's own budget
+        if len(world.store.state.members) > 1 and not (is_chosen or world.is_bad(machine.version)):
             require(f"S66: {self._blamed} takes down {machine.name}, the last host that serves")
 
     def _check_calm(self, report: ClusterReport, headline: str) -> None:

@@ -98,24 +98,21 @@ class Hosts(World):
 
     def is_repairable(self, machines: Sequence[Machine]) -> bool:
         """Nobody can repair a release, or what it does to the others."""
+        if self.source.is_lost:
+            return True
         flaws = map(self.programs.flaw_on, self.machines.values())
         if any(flaw.harms_others for flaw in flaws) and not all(map(self.works, machines)):
             return False
-        return not any(self.is_bad(machine.version) for machine in machines)
+        return all(self.works(one) or not self.is_bad(one.version) for one in machines)
 
     def repair(self, machines: Sequence[Machine]) -> None:
-        """Bring the source back, and let the releases work on these machines."""
-        self.source = Source.UP
-        self.programs.hosts = set(self.programs.hosts) - {
-            one.name for one in machines if not self.programs.flaw_on(one).is_harmless
-        }
+        """Bring the source back, and remove the flaws that show on one machine only."""
+        self.source, programs = Source.UP, self.programs
         for machine in machines:
-            if (
-                self.programs.process_on(machine)
-                and machine.name not in self.programs.half_installed
-                and not self.works(machine)
-            ):
-                self.programs.launch(machine)
+            if not (self.is_bad(machine.version) or programs.flaw_on(machine).is_harmless):
+                programs.hosts = ()
+                if programs.process_on(machine) is not None:
+                    programs.launch(machine)
 
     def install_by_hand(self, machine: Machine, version: str) -> None:
         """Replace half a release, too."""
