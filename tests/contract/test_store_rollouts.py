@@ -463,3 +463,13 @@ class TestHold:
         await stage.change_identity()
         await told(stage, SetHold("ann", "why"), Unverified)
         await told(stage, ReleaseHold("ann"), Unverified)
+
+    @pytest.mark.asyncio
+    @pytest.mark.parametrize("is_held_again", [False, True])
+    async def test_that_has_ended_by_itself_is_released_once(self, stage, is_held_again):
+        await formed(stage)
+        await told(stage, commit(stage, hold_lapsed=True), Done)
+        await told(stage, ReleaseHold("ann", kind="pause"), Refused, "no_pause")
+        await told(stage, SetHold("ann", "why", kind="hold" if is_held_again else "pause"), Done)
+        await told(stage, ReleaseHold("ann"), Done)
+        await told(stage, ReleaseHold("ann"), Refused, "no_hold")

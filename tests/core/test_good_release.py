@@ -7,7 +7,7 @@ from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.good_release import given_up
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, StoppedNode
-from peerupgrade.core.model.record import Bake, UpgradeInProgress
+from peerupgrade.core.model.record import Bake, UpgradeInProgress, held_release
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.raising.abort_hold import abort_hold
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
@@ -15,7 +15,7 @@ from peerupgrade.core.rollout.commands import AbortRollout, StartRollout, apply_
 from peerupgrade.core.rollout.members import pending_members, target_version
 from peerupgrade.core.rollout.transitions import rollout_decision
 from peerupgrade.errors import RefusedError
-from tests.core.builders import V, are_down, member, next_member
+from tests.core.builders import V, are_down, member, next_member, record
 from tests.core.rollouts import (
     NOW_MS,
     at,
@@ -260,6 +260,17 @@ def test_the_finished_bake_time_of_an_aborted_release_does_not_activate_it_benea
 def test_the_hold_of_an_abort_ends_once_another_release_is_next(hold, last, installed, ends):
     step = masters_step(*having(*installed), last=last, hold=hold)
     assert (step is not None and step.record.hold is None) == ends
+    assert (step is not None and step.record.hold_lapsed) == ends
+
+
+def test_the_hold_of_an_abort_is_known_by_its_data_and_to_older_masters_by_its_words():
+    hold = abort_hold(V("2.0"), "ann", 1)
+    for stored in (replace(hold, reason="other words"), replace(hold, release=None)):
+        assert held_release(record(hold=stored)) == V("2.0")
+    assert hold.reason.startswith("the rollout to 2.0 was aborted")
+    assert hold.reason.endswith("abort --rollback")
+    assert "peerupgrade" not in hold.shown_reason + OLD_HOLD.shown_reason
+    assert held_release(record(hold=Hold("ann", hold.shown_reason, 1))) is None
 
 
 def test_an_operators_own_hold_outlasts_the_next_release():
@@ -267,7 +278,9 @@ def test_an_operators_own_hold_outlasts_the_next_release():
 
 
 def test_the_hold_of_an_abort_ends_when_its_release_succeeds_after_all():
-    assert end_of(rollout(), brought("a"), rollout_end=ABORTED, hold=OLD_HOLD).hold is None
+    after = end_of(rollout(), brought("a"), rollout_end=ABORTED, hold=OLD_HOLD)
+    assert (after.hold, after.hold_lapsed) == (None, True)
+    assert not end_of(rollout(), brought("a"), rollout_end=ABORTED).hold_lapsed
 
 
 # --- something that all nodes share is broken -----------------------------------------------------

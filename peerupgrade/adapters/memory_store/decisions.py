@@ -47,13 +47,13 @@ def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
         return Unverified(tx.view)
     pauses = request.kind == "pause"
     if isinstance(request, ReleaseHold):
-        if (record.pause if pauses else record.hold) is None:
+        if not (record.pause if pauses else record.hold or record.hold_lapsed):
             return Refused(f"no_{request.kind}", tx.view)
         hold, kind = None, HistoryKind.RESUMED if pauses else HistoryKind.RELEASED
     else:
         hold = Hold(request.by, request.reason, tx.now_ms, request.until_ms)
         kind = HistoryKind.PAUSED if pauses else HistoryKind.HELD
-    new = replace(record, pause=hold) if pauses else replace(record, hold=hold)
+    new = replace(record, pause=hold) if pauses else replace(record, hold=hold, hold_lapsed=False)
     tx.write(replace(new, revision=record.revision + 1), kind, request.by, request.reason)
     return Done(tx.view)
 

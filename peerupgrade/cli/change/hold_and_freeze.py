@@ -59,7 +59,9 @@ async def hold(
 
 @command("release", responds="release")
 async def release(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
-    """Let the acting version rise again after `peerupgrade hold`.
+    """Let the acting version rise again after `peerupgrade hold`, or after an abort.
+
+    The command also succeeds once if the hold of an abort has ended by itself.
 
     Examples:
         peerupgrade release

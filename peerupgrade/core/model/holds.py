@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from msgspec import Struct
+
+from peerupgrade.core.model import levels
+from peerupgrade.core.model.notes import OLD_ABORT_ADVICE
+from peerupgrade.core.model.versions import Version
 
 
 class Hold(Struct, frozen=True):
@@ -15,6 +21,12 @@ class Hold(Struct, frozen=True):
     reason: str
     at_ms: int
     until_ms: int = 0  # 0 means until it is released
+    release: Annotated[Version | None, levels.ANY] = None  # after an abort; see `held_release`
+
+    @property
+    def shown_reason(self) -> str:
+        """The reason without the advice that is stored only for older masters."""
+        return self.reason.removesuffix(OLD_ABORT_ADVICE)
 
 
 class Freeze(Struct, frozen=True):

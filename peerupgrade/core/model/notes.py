@@ -3,11 +3,12 @@
 A member reports why it has not switched in `Member.failure`, and why its program is not healthy in
 `Health.note`. Both fields are text in the store, and a master of any release may read them. So the
 wording below is part of the protocol and must not change. Only this module knows it: rules decide
-on the types.
+on the types. The same applies to the reason of the hold after an abort.
 """
 
 from __future__ import annotations
 
+import re
 from enum import Enum, StrEnum, auto
 
 from msgspec import Struct
@@ -95,3 +96,21 @@ def read_wait(note: str) -> HealthWait | None:
     if note == BAKE_NOTE:
         return HealthWait.BAKE
     return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None
+
+
+# A master of release 0.3.0 knows the hold of an abort only by the first and the last words of its
+# reason. Releases up to that one store nothing else, and drop `Hold.release` if they rewrite it.
+OLD_ABORT_ADVICE = "; to remove that release instead: peerupgrade upgrade abort --rollback"
+_ABORTED = re.compile(rf"the rollout to (\S+) was aborted.*{OLD_ABORT_ADVICE}")
+
+
+def abort_note(release: str) -> str:
+    """Return the reason to store in the hold of an abort."""
+    aborted = f"the rollout to {release} was aborted, and no node has an older release"
+    return aborted + OLD_ABORT_ADVICE
+
+
+def read_aborted(reason: str) -> str | None:
+    """Return the release that the reason of an abort's hold names; None for any other reason."""
+    matched = _ABORTED.fullmatch(reason)
+    return matched[1] if matched else None

@@ -19,11 +19,13 @@ from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import StoppedNode
+from peerupgrade.core.model.notes import read_aborted
 from peerupgrade.core.model.old_names import OldClusterRecord
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
-from peerupgrade.core.model.schemes import PEP440
+from peerupgrade.core.model.schemes import PEP440, parse_scheme
 from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import ConfigError
 
 EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
 
@@ -227,6 +229,9 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     schema_bakes: Annotated[tuple[SchemaBake, ...], levels.ANY] = ()
     # The stopped nodes that the raise waits for. A wiped store gets them back from here (R70).
     awaited: Annotated[tuple[StoppedNode, ...], levels.ANY] = ()
+    # Whether the hold of an abort has ended by itself. Up to release 0.2.0 it lasted until
+    # `peerupgrade release`, so that command still succeeds once.
+    hold_lapsed: Annotated[bool, levels.ANY] = False
 
     @property
     def has_just_moved(self) -> bool:
@@ -482,3 +487,15 @@ def is_same_and_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool
 def is_ahead(persisted: ClusterRecord, store: ClusterRecord) -> bool:
     """True if the record on a node's disk is newer than the store's, which has lost writes."""
     return persisted.revision > store.revision or persisted.acting_order > store.acting_order
+
+
+def held_release(record: ClusterRecord) -> Version | None:
+    """Return the release that the hold of an abort is for; None if there is no such hold."""
+    hold = record.hold
+    if hold is None or hold.release is not None:
+        return hold and hold.release
+    try:
+        named = read_aborted(hold.reason)
+        return None if named is None else parse_scheme(record.scheme).parse(named)
+    except ConfigError:
+        return None

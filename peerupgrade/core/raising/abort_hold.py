@@ -8,38 +8,27 @@ after all can end. The master ends it as soon as another release would be next.
 
 from __future__ import annotations
 
-import re
-
 from msgspec.structs import replace
 
-from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.notes import abort_note
+from peerupgrade.core.model.record import ClusterRecord, held_release
 from peerupgrade.core.model.snapshot import FormedSnapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import raise_target
 
-# Masters recognise the hold by these words, which release 0.2.0 has stored, too.
-_ABORTED = re.compile(r"the rollout to (\S+) was aborted")
-
 
 def abort_hold(release: Version, by: str, now_ms: int) -> Hold:
     """Return the hold for a release that was given up, and that would be next."""
-    reason = (
-        f"the rollout to {release} was aborted, and no node has an older release; to remove that"
-        " release instead: peerupgrade upgrade abort --rollback"
-    )
-    return Hold(by, reason, now_ms)
+    return Hold(by, abort_note(release.text), now_ms, release=release)
 
 
-def held_release(record: ClusterRecord) -> Version | None:
-    """Return the release that the hold of an abort is for; None if there is no such hold."""
-    matched = _ABORTED.match(record.hold.reason) if record.hold is not None else None
-    is_masters = matched and record.hold and record.hold.reason.endswith("abort --rollback")
-    return format_version(record.scheme, matched[1]) if matched and is_masters else None
+def without_abort_hold(record: ClusterRecord) -> ClusterRecord:
+    """Return the record after the hold of an abort has ended by itself."""
+    return replace(record, hold=None, hold_lapsed=True)
 
 
 def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
@@ -56,8 +45,8 @@ def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
     if not any(release == held or is_given_up(record, release) for release in (target, expected)):
         if held is None and not last.was_held:
             return record
-        hold = None if held else record.hold  # mutant: R46 ends
-        return replace(record, hold=hold, rollout_end=replace(last, was_held=False))
+        ended = without_abort_hold(record) if held else record  # mutant: R46 ends
+        return replace(ended, rollout_end=replace(last, was_held=False))
     is_due = target > record.acting and is_given_up(record, target) and not last.was_held
     if not is_due or (record.hold and record.hold.until_ms) or _was_installed(snapshot, target):
         return record

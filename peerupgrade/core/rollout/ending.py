@@ -11,12 +11,12 @@ from peerupgrade.core.model.good_release import good_release, is_too_late, way_b
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.record import ClusterRecord, Downgrade
+from peerupgrade.core.model.record import ClusterRecord, Downgrade, held_release
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.raising.abort_hold import abort_hold, held_release
+from peerupgrade.core.raising.abort_hold import abort_hold, without_abort_hold
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.raising.blockers import (
     has_raise_ahead,
@@ -183,7 +183,7 @@ def _with_remains(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
 
 
 def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
-    record = snapshot.record
+    record: ClusterRecord = snapshot.record
     end = EndedRollout.of(rollout, now_ms, all_left_out=_are_all_left_out(snapshot, rollout))
     earlier = record.task_end if rollout.kind.keeps_versions else record.rollout_end
     if end.others_coped is None and earlier is not None:
@@ -191,7 +191,7 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     if not rollout.kind.keeps_versions:
         end = replace(end, given_up=given_up_after(snapshot, rollout))
         if end.has_succeeded and held_release(record) == rollout.version:
-            record = replace(record, hold=None)
+            record = without_abort_hold(record)
     hold = _due_hold(snapshot, rollout, now_ms)
     if hold is not None and record.hold is None:  # mutant: R41 end
         record, end = replace(record, hold=hold), replace(end, was_held=bool(end.given_up))
