@@ -474,7 +474,8 @@ class Node(OldNode):
             async with startup.stoppable(
                 applies=must_wait and (is_in_startup or startup.is_caller)
             ):
-                await connected.inside(connected.conditions.wait_record(reached, goal, timeout_s))
+                waiting = connected.conditions.wait_record(wanted, reached, goal, timeout_s)
+                await connected.inside(waiting)
         finally:
             if is_in_startup:
                 startup.wait_ended(connected.ports.clock.now_s(), has_waited=must_wait)

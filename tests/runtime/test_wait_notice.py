@@ -6,6 +6,7 @@ import logging
 import pytest
 
 from peerupgrade import Node, Settings
+from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.runtime.life.reachable import start_reachable
 
 
@@ -39,6 +40,27 @@ async def test_a_wait_for_a_version_is_told_once(cluster, caplog):
         await node.wait_settled("2.0", timeout_s=600)
     (said,) = warnings(caplog)
     assert "waits until every member operates at 2.0. The cluster acts at 1.0" in said
+    assert "because no member has 2.0 yet" in said
+
+
+@pytest.mark.parametrize("wait", [Node.wait_settled, Node.wait_migrated])
+@pytest.mark.parametrize(
+    ("other", "is_store_down", "cause"),
+    [
+        ("2.0", False, "because ann holds the acting version: month end."),
+        ("1.0", False, "because b has 1.0"),
+        ("2.0", True, "because the store does not answer."),
+    ],
+)
+async def test_a_wait_names_its_real_cause(cluster, caplog, wait, other, is_store_down, cause):
+    await (await cluster.start("a", "1.0")).operations.submit(SetHold("ann", "month end"))
+    await cluster.start("b", other)
+    node = await cluster.install("a", "2.0")
+    cluster.store.down = is_store_down
+    with pytest.raises(TimeoutError):
+        await wait(node, "2.0", timeout_s=60)
+    (said,) = (text for text in warnings(caplog) if "The program waits" in text)
+    assert cause in said
 
 
 async def test_an_upgrade_is_told_in_sentences_and_keeps_its_fields(cluster, caplog):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from peerupgrade.core.membership.config import NodeConfig
@@ -314,11 +315,16 @@ class NodeConditions:
         return True
 
     async def wait_record(
-        self, reached: Callable[[ClusterRecord], bool], goal: str, timeout_s: float | None
+        self,
+        wanted: Version,
+        reached: Callable[[ClusterRecord], bool],
+        goal: str,
+        timeout_s: float | None,
     ) -> None:
         """Wait until the cluster's state, as the node has last saved it, meets a condition.
 
-        If that takes a while, the log says so once, with `goal` as the condition in words.
+        If that takes a while, the log says once why. `goal` is the condition in words, and `wanted`
+        is the version that it concerns.
 
         Raises:
             TimeoutError: The condition was not met within `timeout_s`.
@@ -328,7 +334,14 @@ class NodeConditions:
             record = self._core.membership.record
             return record is not None and reached(record)
 
-        notice = asyncio.get_running_loop().call_later(PATIENCE_S, self._notice.tell_awaited, goal)
+        async def tell() -> None:
+            await asyncio.sleep(PATIENCE_S)
+            snapshot = None
+            with suppress(PeerUpgradeError):
+                snapshot = await self._snapshot()
+            self._notice.tell_awaited(goal, wanted, snapshot)
+
+        notice = self._driver.tasks.spawn(tell())
         try:
             async with asyncio.timeout(timeout_s):
                 await self._until(holds)

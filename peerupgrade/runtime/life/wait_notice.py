@@ -9,7 +9,10 @@ import logging
 
 from peerupgrade.core.explain.waiting import waiting_text
 from peerupgrade.core.membership.knowledge import NodeState
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
+from peerupgrade.core.raising.blockers import all_blockers, highest_installed
 from peerupgrade.core.refusals import VERSION_RULES
 
 _log = logging.getLogger("peerupgrade")
@@ -55,18 +58,29 @@ class WaitNotice:
                 self._told = text
                 _log.warning("%s: %s", membership.config.id, text)
 
-    def tell_awaited(self, goal: str) -> None:
-        """Log that the program is still waiting for the cluster to reach `goal`.
+    def tell_awaited(self, goal: str, wanted: Version, snapshot: Snapshot | None) -> None:
+        """Log that the program still waits for the version `wanted`, and what holds that back.
 
-        `goal` is the awaited condition in words, which completes "The program waits until ...".
+        `goal` completes "The program waits until ...". Without a snapshot, the store is down.
         """
         membership = self._core.membership
         record = membership.newest_record
         if record is None or record.acting is None:
             return  # the node itself waits, and says so
+        causes = _causes(snapshot, wanted) if snapshot else "the store does not answer"
         _log.warning(
-            "%s: The program waits until %s. The cluster acts at %s, and its data is at %s. It"
-            " moves on once every member has the new release. `peerupgrade why` shows what holds it"
-            " back.",
+            "%s: The program waits until %s. The cluster acts at %s, and its data is at %s.%s"
+            " `peerupgrade why` shows what to do.",
             *(membership.config.id, goal, record.acting, record.data),
+            f" It waits because {causes}." if causes else "",
         )
+
+
+def _causes(snapshot: Snapshot, wanted: Version) -> str:
+    """Say what keeps the cluster from a version, with one example for each kind of blocker."""
+    highest = highest_installed(snapshot)
+    if highest is not None and highest < wanted:
+        return f"no member has {wanted} yet"
+    blockers = all_blockers(snapshot, snapshot.now_ms)
+    examples = {blocker.code: blocker.evidence for blocker in blockers}
+    return "; ".join(examples.values())
