@@ -116,3 +116,25 @@ def test_commands_keep_the_options_and_are_never_wrapped(text, capsys):
     wanted = text.format(all=options, cluster=" --cluster blue", first="peerupgrade ")
     assert out.split() == wanted.split()
     assert out.count(options) == text.count("{all}")
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("kind", ["local", "ephemeral", "ephemeral with an address"])
+async def test_resign_through_the_store_works_or_gives_advice_that_does(tmp_path, kind):
+    given = {"name": "a", "state_dir": tmp_path / "a"} if kind == "local" else {"ephemeral": True}
+    token = {"token": "0123456789abcdef0123"} if "address" in kind else {}
+    async with (
+        EmbeddedServer(tmp_path / "store") as server,
+        Node(Settings(store=server.url, installed="1.0", quarantine_s=0, **given, **token)) as node,
+    ):
+        if kind != "ephemeral":
+            await node.serve()
+        said = await command("master", "resign", "--store", server.url)
+        if kind == "ephemeral":
+            assert said.returncode == ExitCode.UNAVAILABLE
+            assert "stop or restart it" in said.stderr
+            return
+        if token:
+            advice = said.stderr.partition("run peerupgrade ")[2].partition(";")[0]
+            said = await command(*shlex.split(advice), PEERUPGRADE_TOKEN=token["token"])
+        assert (said.returncode, "resigned" in said.stderr) == (0, True)
