@@ -371,6 +371,32 @@ def test_wait_has_a_time_limit(node, run):
     assert "the rollout goes on" in err
 
 
+def test_a_timeout_does_not_say_that_an_ended_rollout_goes_on(node, run):
+    knows(node, None, rollout_end=EndedRollout("4.12", V("2.0"), 1, 2))
+    node.store_is_away()
+    code, _, err = run("upgrade", "status", "--timeout", "0.2s")
+    assert code == ExitCode.NOT_SETTLED
+    assert "is over, and the store does not answer" in err
+
+
+def test_a_pause_names_the_nodes_that_have_failed_since(node, run):
+    turns = (TURN, replace(TURN, id="4.14", node="n1"))
+    n1 = replace(MEMBERS["n1"], turn_progress=replace(FAILED, turn="4.14"))
+    knows(node, replace(ROLLOUT, turns=turns, pause=Hold("n2", "n2: no room", NOW_MS)), n1=n1)
+    _, out, err = run("upgrade", "status", "--wait")
+    assert re.search(r"paused .*failing now: n1, n2", " ".join(out.split()))
+    assert "the rollout is paused; failing now: n1, n2" in err
+
+
+@pytest.mark.parametrize("state", [HealthState.UNHEALTHY, HealthState.HEALTHY])
+def test_wait_warns_of_a_skipped_node_that_still_fails(node, run, state):
+    n1 = replace(MEMBERS["n1"], health=Health(state, required=True), health_since_ms=1)
+    knows(node, None, n1=n1, rollout_end=EndedRollout("4.12", V("2.0"), 1, 2, skipped=("n1",)))
+    code, _, err = run("upgrade", "status", "--wait")
+    assert code == ExitCode.OK
+    assert ("has ended, but the program of n1" in err) == (state is HealthState.UNHEALTHY)
+
+
 def refuse_commands(node, rule):
     async def refuse(_command):
         raise RefusedError("no", rule=rule)

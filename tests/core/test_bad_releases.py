@@ -294,6 +294,23 @@ def outcome_of(decision):
     return "goes on" if decision.record.rollout.turns[0].abandoned else "pause"
 
 
+@pytest.mark.parametrize("first", ["step", "upgraded", "bystander"])
+def test_a_pause_names_every_node_that_has_failed(first):
+    def two(make):
+        return [make(name) for name in ("n2", "n10")]
+
+    failing = {
+        "step": two(lambda name: member(name, turn_progress=at(state=TurnState.FAILED))),
+        "upgraded": two(lambda name: brought(name, health=health())),
+        "bystander": two(lambda name: member(name, health=health())),
+    }[first]
+    turns = two(turn) if first == "step" else ()
+    shown = view(*failing, brought("well"), rollout=rollout(*turns, excused=()))
+    pause = rollout_decision(shown, NOW_MS, ()).record.rollout.pause
+    assert pause.reason.startswith("n2")
+    assert pause.reason.endswith("; failed as well: n10")
+
+
 WAYS_BACK = [{"rollback": True}, {"rolling_back": ("a",), "skipped": ("a",)}]
 
 

@@ -437,7 +437,9 @@ async def skip_(
 ) -> int:
     """Leave nodes out of the rollout; they keep their installed versions.
 
-    If a node is down, it comes back once its current step has ended.
+    If a node is down, it comes back once its current step has ended. With --wait, the exit code
+    says only whether the rollout has succeeded on the other nodes. If a skipped node still fails,
+    the command warns, and `peerupgrade why` says what to do.
 
     Examples:
         peerupgrade upgrade skip n2 --reason "its disk is full"
@@ -490,6 +492,7 @@ async def _wait_for(
     """
     goal = goal.identified(upgrade)
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
+    answers = True
     try:
         async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
             while (verdict := judge(goal, upgrade)) is None:
@@ -505,20 +508,25 @@ async def _wait_for(
                 # The answering node may be restarting for its own upgrade.
                 except (NotFoundError, UnavailableError) as error:
                     outage.report(error)
+                    answers = False
                     continue
                 outage.end()
-                client, goal = latest, goal.identified(upgrade)
+                client, goal, answers = latest, goal.identified(upgrade), True
     except TimeoutError:
         target.printed_json(client)
-        print_message("the time of --timeout is over, and the rollout goes on")
+        awaited = rollout_progress.timeout_text(upgrade) if answers else "no node answers"
+        print_message(f"the time of --timeout is over, and {awaited}")
         print_message("to wait again: peerupgrade upgrade status --wait")
         return ExitCode.NOT_SETTLED
     if goal.rollout_id and not verdict.failure:
         print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
     await _show(target, client, upgrade)
-    if verdict.failure and not target.as_json:
-        sys.stdout.flush()  # or a log of both streams has the verdict in the middle of the screen
-        print_message(verdict.failure)
+    sys.stdout.flush()  # or a log of both streams has the verdict in the middle of the screen
+    if not verdict.failure:
+        for failure in rollout_progress.failures(upgrade).values():  # such as on a skipped node
+            print_message(f"warning: the rollout has ended, but {failure}; see peerupgrade why")
+    elif not target.as_json:
+        print_message(rollout_progress.with_failed_nodes(verdict.failure, upgrade))
     return ExitCode.NOT_SETTLED if verdict.failure else ExitCode.OK
 
 
@@ -639,7 +647,8 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     told = " ".join(plain(blocker.evidence) for blocker in upgrade.blockers)
     once = partial(rollout_progress.without_errors, rollout=rollout, told=told)
     if rollout.pause is not None:
-        yield "paused", once(hold_text(rollout.pause, now_ms))
+        paused = once(hold_text(rollout.pause, now_ms))
+        yield "paused", rollout_progress.with_failed_nodes(paused, upgrade)
     if rollout.rollback:
         cause = f", because {once(plain(rollout.cause))}" if rollout.cause else ""
         yield "rollback", f"every node returns to the last good release{cause}"

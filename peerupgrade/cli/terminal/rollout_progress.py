@@ -7,12 +7,13 @@ from collections.abc import Sequence
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.concerns import find_concerns, shown_headline
+from peerupgrade.api.rollout_goal import is_outdated
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
-from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names, names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.reasons import cluster_reasons, member_reasons, rollout_reasons
@@ -23,6 +24,15 @@ _REPEATED_CHARS_MAX = 30  # a longer error is told only once on a screen
 _TIMED = (rollout_reasons.soaking.code, rollout_reasons.baking.code)
 _NAMED_MAX = 10  # more nodes that are down are counted by their step
 _IS_NEXT = "is next"
+_FAILURES = (
+    rollout_reasons.step_failed.code,
+    rollout_reasons.step_unknown.code,
+    rollout_reasons.unhealthy_after.code,
+    rollout_reasons.unhealthy_beside.code,
+    rollout_reasons.drained.code,
+    rollout_reasons.verify_failed.code,
+    member_reasons.program_unhealthy.code,
+)
 
 
 async def headline_text(
@@ -47,6 +57,33 @@ def without_errors(text: str, rollout: Rollout, told: str) -> str:
             if len(note) > _REPEATED_CHARS_MAX and plain(note) in told:
                 text = text.replace(f": {plain(note)}", "")
     return text
+
+
+def failures(upgrade: Upgrade) -> dict[str, str]:
+    """Return what is wrong with each node whose step or program has failed."""
+    return {
+        plain(blocker.subject): plain(blocker.evidence)
+        for blocker in upgrade.blockers
+        if blocker.code in _FAILURES and not blocker.in_progress
+    }
+
+
+def with_failed_nodes(text: str, upgrade: Upgrade) -> str:
+    """Add the nodes that fail by now to a text about a pause, if there are several."""
+    failed = failures(upgrade)
+    names = join_names(failed, NAMES_IN_HISTORY_MAX)
+    return f"{text}; failing now: {names}" if len(failed) > 1 else text
+
+
+def timeout_text(upgrade: Upgrade) -> str:
+    """Say what `--wait` was still waiting for when its time was over."""
+    if is_outdated(upgrade):
+        return "the store does not answer or is not verified, so the outcome is not known"
+    if upgrade.rollout is not None:
+        return "the rollout goes on"
+    if upgrade.switch_pending:
+        return "the rollout has ended, but not every node has switched to its version"
+    return "the rollout has ended, but a migration or a program is still in doubt"
 
 
 def goal_text(rollout: Rollout) -> str:

@@ -30,7 +30,7 @@ from peerupgrade.core.rollout.changes import (
     replace_turn,
     skip_member,
 )
-from peerupgrade.core.rollout.decisions import changed, paused_by
+from peerupgrade.core.rollout.decisions import changed, for_history, paused_by
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
     failed_after_upgrade,
@@ -63,14 +63,14 @@ def handle_unhealthy(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness)
 
 
 def handle_failed_step(
-    snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, now_ms: int
+    snapshot: RolloutSnapshot, turn: Turn, now_ms: int, liveness: Liveness
 ) -> Decision | None:
     """Return the master's decision about a failed node upgrade: roll back, skip or pause.
 
     The node is skipped only if the rollout's options tolerate the failure. The result is None if
     the rollout would have to pause, but is paused already.
     """
-    record, member = snapshot.record, snapshot.members[turn.node]
+    record, rollout, member = snapshot.record, snapshot.record.rollout, snapshot.members[turn.node]
     why, forward = turn_text(turn, member), not is_rolling_back(rollout, member)
     progress = turn_progress(member, turn)
     if progress is not None and progress.is_undoing:
@@ -89,7 +89,25 @@ def handle_failed_step(
         return changed(DecisionKind.ROLLOUT_ADJUSTED, record, left, why)
     if rollout.pause is not None:
         return None
-    return paused_by(record, rollout, turn.node, why, now_ms)
+    return _pause(snapshot, turn.node, why, now_ms, liveness)
+
+
+def _pause(
+    snapshot: RolloutSnapshot, node: str, why: str, now_ms: int, liveness: Liveness
+) -> Decision:
+    """Return the decision to pause for a node's failure. Its reason names all failing nodes."""
+    record, rollout = snapshot.record, snapshot.record.rollout
+    failed = {
+        turn.node
+        for turn in (*rollout.turns, *rollout.preparing)
+        if is_stopped(turn_progress(snapshot.members.get(turn.node), turn), turn)
+    }
+    if rollout.phase.goes_forward:
+        upgraded = failed_after_upgrade(snapshot, failed_names(snapshot, liveness))
+        failed.update(failed_bystanders(snapshot), (member.id for member, _ in upgraded))
+    if others := failed - {node}:
+        why += f"; failed as well: {for_history(others)}"
+    return paused_by(record, rollout, node, why, now_ms)
 
 
 def _handle_failed_after_upgrade(
@@ -128,7 +146,7 @@ def _handle_failed_after_upgrade(
         return rollback
     if rollout.strategy.on_unhealthy is not OnUnhealthy.PAUSE and rollout.kind.can_be_rolled_back:
         why += f"; it cannot be rolled back, because the cluster now acts at {record.acting}"
-    return paused_by(record, rollout, member.id, why, now_ms)
+    return _pause(snapshot, member.id, why, now_ms, liveness)
 
 
 def _handle_failed_bystander(
@@ -165,7 +183,7 @@ def _handle_failed_bystander(
         rollback = _roll_back(snapshot, rollout, member, why, now=steps.issubset(_TRY_RELEASE))
     if rollback is not None or rollout.pause is not None:
         return rollback
-    return paused_by(record, rollout, member.id, why, now_ms)
+    return _pause(snapshot, member.id, why, now_ms, liveness)
 
 
 def _go_on_going_back(

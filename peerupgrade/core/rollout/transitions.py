@@ -103,7 +103,7 @@ def rollout_decision(
             why = f"{turn.node} keeps its version: the cluster now acts at {record.acting}"
             return changed(DecisionKind.ROLLOUT_ADJUSTED, record, kept, why)
         if is_stopped(turn_progress(member, turn), turn):  # mutant: turn fail
-            step = handle_failed_step(snapshot, rollout, turn, now_ms)
+            step = handle_failed_step(snapshot, turn, now_ms, liveness)
             if step is not None:
                 return step
     if not rollout.turns and rollout.phase.goes_forward:
@@ -174,7 +174,7 @@ def _prepare(
     # mutant: R76 others
     may_pause = rollout.phase.goes_forward or is_all_that_is_left(snapshot, failed)
     for turn in failed if may_pause else ():
-        step = handle_failed_step(snapshot, rollout, turn, now_ms) if turn in preparing else None
+        step = handle_failed_step(snapshot, turn, now_ms, liveness) if turn in preparing else None
         if step is not None:
             return step
     if preparing == rollout.preparing:
