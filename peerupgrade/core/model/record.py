@@ -492,10 +492,10 @@ def is_ahead(persisted: ClusterRecord, store: ClusterRecord) -> bool:
 def held_release(record: ClusterRecord) -> Version | None:
     """Return the release that the hold of an abort is for; None if there is no such hold."""
     hold = record.hold
-    if hold is None or hold.release is not None:
-        return hold and hold.release
+    if hold is not None and hold.release is not None:
+        return hold.release
+    named = None if hold is None else read_aborted(hold.reason)
     try:
-        named = read_aborted(hold.reason)
         return None if named is None else parse_scheme(record.scheme).parse(named)
     except ConfigError:
         return None
