@@ -61,8 +61,8 @@ def refusal_error(
     if rule == Rule.OTHER_SCHEME and record is not None:
         message, hint = scheme_message(f"node {node_id!r} is not admitted", scheme, record.scheme)
         return Refusal(message, rule, fix(hint))
-    if rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH) and record is not None:
-        return _level_refusal(rule, node_id, record.level)
+    if rule in (Rule.LEVEL_TOO_LOW, Rule.LEVEL_TOO_HIGH):
+        return _level_refusal(rule, node_id, record)
     message, *ways = _message(refused, node_id)
     return Refusal(message, rule, *ways)
 
@@ -78,13 +78,14 @@ def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
     return not was_previous and have_nothing_in_common(scheme, record.scheme)
 
 
-def _level_refusal(rule: str, node_id: str, level: int) -> Refusal:
+def _level_refusal(rule: str, node_id: str, record: ClusterRecord | None) -> Refusal:
+    level = f"protocol level {record.level}, which" if record else "the protocol level that"
     speaks = "does not speak" if rule == Rule.LEVEL_TOO_LOW else "no longer speaks"
     article, age = ("a", "newer") if rule == Rule.LEVEL_TOO_LOW else ("an", "older")
     words = f"install {article} {age} release of peerupgrade, for example that of the other nodes"
     return Refusal(
-        f"node {node_id!r} is not admitted: its release of peerupgrade {speaks} protocol level"
-        f" {level}, which the cluster uses",
+        f"node {node_id!r} is not admitted: its release of peerupgrade {speaks} {level}"
+        " the cluster uses",
         rule,
         Way(Act.UPDATE, (node_id,), (age,), words),
     )

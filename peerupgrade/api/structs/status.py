@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any, Self
+
 from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
@@ -125,6 +127,11 @@ class Hold(Response, frozen=True, kw_only=True):
     at_ms: int | None = None
     until: str | None = None
     until_ms: int | None = None
+
+    @classmethod
+    def of(cls, source: Any, /, **given: Any) -> Self:
+        """Build the response with the reason that operators are to see."""
+        return super().of(source, **{"reason": source.shown_reason, **given})
 
 
 class Freeze(Response, frozen=True, kw_only=True):

@@ -58,6 +58,10 @@ def _has(release: Version, member: Member) -> bool:
     return member.installed == release
 
 
+def _is_too_new(release: Version, oldest: Version, member: Member) -> bool:
+    return _has(release, member) and member.lowest > oldest
+
+
 def _fails_with(release: Version, member: Member) -> bool:
     turn = member.turn_progress
     if turn and turn.version == release and turn.state is TurnState.FAILED:
@@ -97,6 +101,8 @@ def _bad_release(snapshot: FormedSnapshot) -> tuple[Version | None, str]:
         )
     if failing := groups.names_where(snapshot, _fails_with, release):
         return release, f"{release} fails on {groups.join_members(snapshot, failing)}"
+    if record.rollout is None and groups.names_where(snapshot, _is_too_new, release, record.data):
+        return release, f"{release} does not support {record.data}"
     if has_rollout(snapshot) and failed_bystanders(snapshot):
         return release, f"older nodes fail beside {release}"
     is_crashing = any(crash.installed == release for crash in snapshot.crashes)

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.member import Crash, Member
-from peerupgrade.core.model.record import Bake, ClusterRecord
+from peerupgrade.core.model.record import Bake, ClusterRecord, held_release
 from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.service import failure_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
@@ -36,10 +36,12 @@ def hold(record: ClusterRecord) -> Blocker:
 
     The acting version does not rise until the hold is released or expires.
     """
-    held = record.hold
+    held, release = record.hold, held_release(record)
     assert held is not None
-    evidence = f"{held.by} holds the acting version: {held.reason}"
-    return Blocker(hold.code, "", held.at_ms, evidence, (run(Act.RELEASE),))
+    evidence = f"{held.by} holds the acting version: {held.shown_reason}"
+    way_on = run(Act.RELEASE)
+    ways = (ROLL_BACK, ROLL_OUT_FIX, way_on.only(If.TRUSTED)) if release else (way_on,)
+    return Blocker(hold.code, "", held.at_ms, evidence, ways)
 
 
 @reason("Wait, or `peerupgrade freeze remove`.", Trait.EXPECTED)

@@ -404,15 +404,15 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     progress, name = member.turn_progress, member.id
     assert progress is not None
     why = _note(progress)
-    repair = "fix the program of {nodes}, which is undrained by itself once it is healthy"
+    repair = fix(
+        "fix the program of {nodes}, which is undrained by itself once it is healthy", name
+    )
     if progress.step is TurnStep.UNDRAIN:
         why = f": undrain has not succeeded, attempt {progress.attempt}{why}"
-        repair = (
-            "fix what it reports: undrain is repeated by itself, within 5 min, or at once if the"
-            " agent of {nodes} is started again"
-        )
+        again = start(name, words="start the agent of {nodes} again, or wait up to 5 min")
+        repair = fix("fix what it reports", name).before(again)
     others = (_skip(name),) if in_rollback else (ROLL_BACK, ROLL_OUT_FIX)
-    ways = (fix(repair, name), *others, exclude(name))
+    ways = (repair, *others, exclude(name))
     evidence = f"{name} is still drained after its upgrade{why}"
     return Blocker(drained.code, name, member.changed_at_ms, evidence, ways)
 

@@ -39,7 +39,7 @@ from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.members import are_all_left_alone, names_in_turn
 from peerupgrade.core.rollout.rollback import rollback_target
-from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.errors import PeerUpgradeError
 
 CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
 _CHANGES: dict[str, tuple[str, object]] = {
@@ -120,7 +120,7 @@ class Offers:
             return way
         try:
             commands.apply_command(snapshot, command)
-        except (RefusedError, UnknownMemberError):
+        except PeerUpgradeError:
             return None  # mutant: R79
         return way
 

@@ -278,6 +278,8 @@ class Director:
 
     def _happen(self, happening: Happening) -> None:
         world = self.world
+        if world.faults_ended:  # a replay has ended them early
+            return
         match happening.kind:
             case "node started":
                 world.start(world.add(happening.subject, world.config.first_version))

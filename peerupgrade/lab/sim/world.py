@@ -403,13 +403,14 @@ class World(Kernel):
         return self.versions[release] == self.bad_release
 
     def is_repairable(self, machines: Sequence[Machine]) -> bool:
-        """True if one of the machines has a fault of its own."""
-        return any(machine.is_spoiled for machine in machines)
+        """True if what is wrong on these machines, if anything, is not the fault of a release."""
+        return not any(self.is_bad(machine.version) for machine in machines)
 
     def repair(self, machines: Sequence[Machine]) -> None:
         """Remove the faults that the machines have of their own."""
         for machine in machines:
-            machine.spoiled = None
+            if machine.is_spoiled and machine.node is not None:
+                self.install_by_hand(machine, self.config.versions[machine.version])
 
     def install_by_hand(self, machine: Machine, version: str) -> None:
         """Install a release completely, and start the node with it."""

@@ -114,6 +114,7 @@ class Following:
         world, operator, rng = self.world, self._operator, self._rng
         world.observe = self._observe
         world.end_faults()
+        world.traps.clear()
         for machine in world.machines.values():
             world.feed(machine, SetAway(False))
         dead = [machine for machine in world.machines.values() if machine.node is None]

@@ -29,7 +29,7 @@ from peerupgrade.core.model.ways import A_WORKING_RELEASE, Act, If, Way, Ways, s
 from peerupgrade.core.reasons.node_reasons import no_master, store_unreachable
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, StartRollout
-from peerupgrade.core.rollout.offers import carry_out, command_of
+from peerupgrade.core.rollout.offers import Offers, carry_out, command_of
 from peerupgrade.errors import RefusedError, UnknownMemberError
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.application import COLLECTION
@@ -86,7 +86,11 @@ class Operator:
     def advice(self, report: ClusterReport) -> list[Advice]:
         """Return the errors of refused nodes, and then the blockers, the most urgent first."""
         blockers = sorted(report.blockers, key=lambda one: (not one.is_urgent, one.in_progress))
-        refusals = filter(None, map(_error_of, self.world.machines.values()))
+        offers = Offers(self.state())  # a node's error cannot know that the store restarts later
+        errors = filter(None, map(_error_of, self.world.machines.values()))
+        refusals = [
+            Advice(one.source, offers.of(one.ways)) for one in errors if self.world.store.up
+        ]
         return [*refusals, *(Advice(one.code, one.ways) for one in blockers)]
 
     def first_way(self, advice: Advice) -> Way | None:
