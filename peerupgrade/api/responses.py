@@ -38,9 +38,8 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
 from peerupgrade.core.model.rollout import EndedRollout, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind
-from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import Service, failure_text, is_drained, program_service
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.deployment import Deployment
@@ -51,6 +50,7 @@ from peerupgrade.core.planning.risks import monitoring_warnings
 from peerupgrade.core.raising.blockers import has_settled, is_migration_in_doubt, is_switch_pending
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.progress import MemberProgress, RolloutView, outcome, rollout_view
+from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.core.rollout.timing import running_bake
 
 _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
@@ -532,6 +532,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
         rollout=_rollout(view, report.liveness, gossip) if view is not None else None,
         last_rollout=_ended(record.rollout_end if record is not None else None),
         last_task=_ended(record.task_end if record is not None else None),
+        rollback_to=_text(rollback_target(snapshot) if snapshot and is_formed(snapshot) else None),
         switch_pending=snapshot is not None and is_switch_pending(snapshot, report.now_ms),
         verified=snapshot.verified if snapshot is not None else None,
         migration_in_doubt=snapshot is not None and is_migration_in_doubt(snapshot, report.now_ms),
@@ -662,13 +663,9 @@ def _planned_conversion(change: PlannedConversion) -> upgrade.PlannedConversion:
 
 
 def downgrade_response(
-    report: ClusterReport, version: Version, plan: DowngradePlan, strategy: Strategy | None
+    report: ClusterReport, version: Version, plan: DowngradePlan
 ) -> upgrade.DowngradePlan:
-    """Build the response of `/v1/downgrade/plan`: whether the cluster can return to `version`.
-
-    `strategy` has the options for installing that version node by node. It is None if only the
-    acting version is to be lowered, and nothing installed.
-    """
+    """Build the response of `/v1/downgrade/plan`: whether the cluster can return to `version`."""
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
     acting = record.acting if record is not None else None
@@ -681,7 +678,7 @@ def downgrade_response(
         acting=acting,
         lowers=acting is not None and version < acting,
         records=sum(sum(view.counts.values()) for view in collections),
-        strategy=options_of(strategy) if strategy is not None else None,
+        strategy=options_of(plan.strategy) if plan.strategy is not None else None,
     )
 
 

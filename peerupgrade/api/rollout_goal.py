@@ -43,10 +43,12 @@ class Goal:
         rollout_id: The id of the rollout, or "" if the cluster has never had one. None stands
             for the rollout that the next current report shows; see `identified`.
         rolls_back: Whether the nodes should return to the last good release.
+        for_any_cause: Whether that also counts as a success if the rollout has decided it itself.
     """
 
     rollout_id: str | None
     rolls_back: bool = False
+    for_any_cause: bool = False
 
     def identified(self, upgrade: Upgrade) -> Goal:
         """Return this goal, with the rollout of the report if it has none yet."""
@@ -173,7 +175,7 @@ def _ended(upgrade: Upgrade) -> list[EndedRollout]:
 
 
 def _why_missed(goal: Goal, ended: EndedRollout) -> str:
-    is_wanted_rollback = goal.rolls_back and not ended.cause
+    is_wanted_rollback = goal.rolls_back and (goal.for_any_cause or not ended.cause)
     if ended.outcome not in ((RolloutOutcome.ROLLED_BACK,) if is_wanted_rollback else _COMPLETED):
         return f"the rollout was {ended.outcome}"
     return "every node was left out" if ended.all_left_out else ""

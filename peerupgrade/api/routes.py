@@ -54,11 +54,11 @@ from peerupgrade.core.model.schemes import parse_changes
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.deployment import can_deploy
-from peerupgrade.core.planning.downgrade_plan import DowngradePlan, plan_downgrade
+from peerupgrade.core.planning.downgrade_plan import plan_downgrade, plan_lowering
 from peerupgrade.core.planning.expected_blockers import command_fails
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
+from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
@@ -543,13 +543,13 @@ class Handlers:
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
         command, report = await self._downgrade(request, by=""), await self._view.report()
-        snapshot, strategy = _live_snapshot(report), command.strategy if request.install else None
+        snapshot = _live_snapshot(report)
         plan = (
-            plan_downgrade(snapshot, command)
+            plan_downgrade(snapshot, command, report.liveness)
             if request.install
-            else DowngradePlan(tuple(obstacles(snapshot, command.version)))
+            else plan_lowering(snapshot, command.version, report.liveness)
         )
-        return responses.downgrade_response(report, command.version, plan, strategy)
+        return responses.downgrade_response(report, command.version, plan)
 
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:
@@ -562,7 +562,7 @@ class Handlers:
     ) -> StartDowngrade:
         version = (await self._view.read_scheme()).parse(request.version)
         strategy = _strategy(request.strategy)
-        return StartDowngrade(version, by, reason, strategy, request.skip)
+        return StartDowngrade(version, by, reason, strategy, request.skip, request.now)
 
 
 @contextmanager

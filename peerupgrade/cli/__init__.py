@@ -46,8 +46,8 @@ _MEANT = {
     "log": "upgrade logs",
     "reset": "start-over",
     "upgrade cancel": "upgrade abort",
-    "upgrade revert": "upgrade abort --rollback",
-    "upgrade rollback": "upgrade abort --rollback",
+    "upgrade revert": "rollback",
+    "upgrade rollback": "rollback",
     "upgrade stop": "upgrade pause, or upgrade abort",
 }
 _SKIP, _BETWEEN = "--skip", "\0"  # no argument of a process can contain a NUL

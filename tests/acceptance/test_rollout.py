@@ -374,7 +374,7 @@ async def test_an_abort_interrupts_a_hanging_step(agents):
     assert "2.0" in installed.values()
     code, _, said = await agents.ask("b", "upgrade", "abort")
     assert code == ExitCode.REFUSED
-    assert "upgrade abort --rollback" in said
+    assert "peerupgrade rollback 1.0" in said
     code, _, said = await agents.ask("b", "upgrade", "abort", "--rollback")
     assert code == ExitCode.OK, said
     code, _, said = await agents.ask("b", "upgrade", "abort")
@@ -507,3 +507,19 @@ async def test_an_older_release_returns_after_a_completed_upgrade(agents):
         assert steps(agents, name) == 2 * list(STEPS)
     _, status, _ = await agents.ask("a", "status")
     assert (status["acting"], status["hold"], status["blocker_count"]) == ("1.0", None, 0)
+
+
+@pytest.mark.parametrize("older", [False, pytest.param(True, marks=pytest.mark.trial)])
+async def test_one_command_ends_a_paused_rollout_and_can_be_repeated(agents, request, older):
+    if older:
+        agents.releases = dict.fromkeys("ab", request.getfixturevalue("last_release"))
+    await form(agents, "a", "b")
+    await agents.ask("a", "upgrade", "start", "2.0", "--canary", "1", "--wait")
+    back = ("rollback", "1.0", "--yes", "--now", "--wait")
+    code, answer, said = await agents.ask("a", *back)
+    assert (code, answer["last_rollout"]["outcome"]) == (ExitCode.OK, "rolled back"), said
+    done = [steps(agents, name) for name in "ab"]
+    code, _, said = await agents.ask("a", *back)
+    assert code == (ExitCode.REFUSED if older else ExitCode.OK), said
+    assert [steps(agents, name) for name in "ab"] == done
+    assert {one["installed"] for one in (await agents.members("a")).values()} == {"1.0"}

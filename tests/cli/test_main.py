@@ -86,7 +86,7 @@ def test_a_server_that_cannot_be_is_exit_2(run, url):
         (("hold",), "--reason"),
         (("hold", "--reason", "x", "--for", "soon"), "--for is 'soon': give seconds, or for"),
         (("upgrade", "start", "2.0", "--soak", "9" * 20), "999': give seconds, or for example"),
-        (("upgrade", "rollback"), "did you mean upgrade abort --rollback?"),
+        (("upgrade", "rollback"), "did you mean rollback?"),
         (("upgrade", "revise"), 'Unknown command "revise"'),
         (("status", "-o", "yaml"), "yaml"),
         (("history", "--count", "0"), "count"),

@@ -1,8 +1,9 @@
 """`rollback`, run as `main([...])` against a real server."""
 
 import pytest
-from fake_node import AT_2, MEMBERS
+from fake_node import AT_2, MEMBERS, serving
 
+from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
@@ -12,6 +13,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.errors import ExitCode
+from tests.core.builders import are_down
 from tests.support.values import replace
 
 AT_NEWEST_LEVEL = replace(AT_2, level=HIGHEST_LEVEL)
@@ -91,3 +93,50 @@ def test_it_does_not_take_the_success_of_another_rollout_for_its_own(run, node):
     node.reply = Done(View(replace(AT_NEWEST_LEVEL, rollout=own), "server1"))
     node.knows(record=replace(AT_NEWEST_LEVEL, rollout_end=EndedRollout("4.20", V("2.0"), 4, 5)))
     assert run("rollback", "1.0", "--yes", "--wait")[0] == ExitCode.NOT_SETTLED
+
+
+TO_3 = Rollout("4.13", V("3.0"), "ann", "", 3, last_good=V("2.0"))
+
+
+def in_rollout(node, rollout=TO_3):
+    members = MEMBERS_AT_2 | {"n2": replace(MEMBERS_AT_2["n2"], installed=V("3.0"))}
+    node.knows(record=replace(AT_NEWEST_LEVEL, rollout=rollout, upgrade=None), members=members)
+
+
+def test_during_a_rollout_it_offers_the_last_good_release(run, node):
+    in_rollout(node)
+    code, out, err = run("rollback", "--yes", "--now", "--by", "ann")
+    assert code == ExitCode.OK, err
+    assert [(str(one.version), one.now) for one in node.asked] == [("2.0", True)]
+    assert "the rollout to 3.0 is given up" in out
+
+
+def test_another_version_is_refused_with_the_way_that_works(run, node):
+    in_rollout(node)
+    code, out, _ = run("rollback", "2.5", "--yes")
+    assert (code, node.asked) == (ExitCode.NOT_SETTLED, [])
+    assert "-> peerupgrade rollback 2.0" in out
+
+
+def test_a_repetition_succeeds_after_a_rollback_that_the_rollout_has_decided(run, node):
+    end = EndedRollout.of(replace(TO_3, rollback=True, cause="n2 failed"), 9, all_left_out=False)
+    node.knows(record=replace(AT_NEWEST_LEVEL, rollout_end=end))
+    assert run("rollback", "2.0", "--yes", "--wait")[0] == ExitCode.OK
+    assert run("rollback", "2.5", "--yes", "--wait")[0] == ExitCode.NOT_SETTLED
+    assert node.asked == []
+
+
+def test_it_does_not_say_go_beside_a_dead_member(run, node):
+    node.the_report = replace(node.the_report, liveness=are_down(["n2"]))
+    _, out, _ = run("rollback", "1.0")
+    assert "to 1.0: it would wait for n2" in out
+    assert "peerupgrade exclude n2" in out
+
+
+def test_a_token_that_may_abort_may_roll_a_rollout_back_and_no_more(run, node, monkeypatch):
+    monkeypatch.setenv("PEERUPGRADE_TOKEN", "own")
+    with serving(node, others=[Token(b"own", Scope.OPERATE, "ann")]) as (url, _):
+        assert run("rollback", "1.0", "--yes", "--server", url)[0] != ExitCode.OK
+        in_rollout(node)
+        assert run("rollback", "2.0", "--yes", "--server", url)[0] == ExitCode.OK
+    assert [asked.rollback for asked in node.asked] == [True]

@@ -13,9 +13,10 @@ from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.commands import AbortRollout, apply_command
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.members import unfinished_names
+from peerupgrade.core.rollout.offers import carry_out
 from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.errors import RefusedError
-from tests.core.builders import V, member, record, snapshot
+from tests.core.builders import V, are_down, member, record, snapshot
 from tests.support.values import replace
 
 TO_2 = Rollout("3.7", V("2.0"), "ann", "", 1000, last_good=V("1.1"))
@@ -127,3 +128,40 @@ def test_its_options_apply_to_the_rollback_of_a_rollout():
 )
 def test_where_it_leads_otherwise(shown, target):
     assert rollback_target(shown) == (target and V(target))
+
+
+def test_no_refusal_advises_removing_the_good_release():
+    upgraded = member("b", "1.1", turn_progress=TurnProgress("2.2", V("1.1"), V("1.0")))
+    shown = view(BY_HAND, upgraded, rollout_end=FIRST)
+    with pytest.raises(RefusedError) as refused:
+        carry_out(shown, AbortRollout("bob", rollback=True))
+    assert refused.value.rule == "acting_risen"
+    assert [(way.act, *way.arguments) for way in refused.value.ways] == [("rollback", "1.1")]
+
+
+@pytest.mark.parametrize(
+    ("shown", "version", "dead", "awaited"),
+    [
+        (view(member("a", "1.1"), OLD), "1.0", "b", ("b",)),
+        (view(BY_HAND, OLD), "1.1", "a", ("a",)),
+        (view(BY_HAND, OLD), "1.1", "b", ()),
+        (view(UPGRADED, OLD, rollout=TO_2), "1.1", "a", ("a",)),
+    ],
+)
+def test_the_plan_names_the_dead_members_that_it_would_wait_for(shown, version, dead, awaited):
+    plan = plan_downgrade(shown, back(version), are_down(dead))
+    assert (plan.obstacles, plan.waits_for) == ((), awaited)
+    assert (f"peerupgrade exclude {dead}" in str(plan.warnings)) == bool(awaited)
+
+
+def test_a_skip_does_not_hide_a_dead_member_that_must_confirm():
+    shown = view(member("a", "1.1"), OLD)
+    assert plan_downgrade(shown, back("1.0", skip=("b",)), are_down("b")).waits_for == ("b",)
+
+
+def test_no_advice_follows_the_advice_to_try_again():
+    shown = view(member("a", "2.0", lowest="1.1"), OLD, upgrade=UpgradeInProgress("1.1", 1))
+    with pytest.raises(RefusedError) as refused:
+        carry_out(shown, back("1.0"))
+    first = refused.value.ways[0]
+    assert (first.act, first.arguments, len(first.then)) == ("rollback", ("1.1",), 1)

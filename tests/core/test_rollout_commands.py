@@ -168,9 +168,9 @@ def test_a_rollback_can_follow_the_end_of_the_rollout_until_the_next_raise():
     assert next_member(begun, NOW_MS).id == "a"
     given = rollout_decision(begun, NOW_MS, {"a"}).record.rollout.turns
     assert [(one.node, one.version) for one in given] == [("a", V("1.0"))]
-    with pytest.raises(RefusedError, match=r"remove 2\.0 from a: upgrade abort --rollback"):
+    with pytest.raises(RefusedError, match=r"peerupgrade rollback 1\.0"):
         apply_command(over, AbortRollout("ann"))
-    with pytest.raises(RefusedError, match=r"remove 2\.0 from a, b: upgrade abort --rollback"):
+    with pytest.raises(RefusedError, match=r"peerupgrade rollback 1\.0"):
         apply_command(
             replace(over, members={"a": drained, "b": member("b", "2.0")}),
             StartRollout(V("1.5"), "x"),
@@ -421,5 +421,5 @@ def test_a_paused_rollout_is_not_left_alone():
     stopped = view(member("a"), rollout=rollout(pause=Hold("ann", "looking", 1)))
     with pytest.raises(RefusedError) as found:
         apply_command(stopped, StartRollout(V("3.0"), "ann"))
-    assert "upgrade resume" in found.value.hint
+    assert "upgrade abort, then repeat this command" in found.value.hint
     assert "no action needed" not in found.value.hint

@@ -378,7 +378,9 @@ class PlanDowngrade(Request, frozen=True, kw_only=True):
 
     Attributes:
         version: The acting version to return to.
-        install: Also install that version on every node, one after the other.
+        install: Also install that version on every node, one after the other. During a rollout,
+            this rolls it back, if `version` is the last good release.
+        now: Stop the running steps of that rollout instead of waiting for their end.
         skip: The names of nodes on which `install` installs nothing.
         strategy: The options for installing it, such as how many nodes may be down at a time.
     """
@@ -387,6 +389,7 @@ class PlanDowngrade(Request, frozen=True, kw_only=True):
     install: bool = False
     skip: tuple[Line, ...] = ()
     strategy: StrategyChanges | None = None
+    now: bool = False
 
 
 class StartDowngrade(PlanDowngrade, frozen=True, kw_only=True):

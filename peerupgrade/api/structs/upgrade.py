@@ -145,6 +145,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     """The rollout in progress, if any, and the most recently ended upgrade and task.
 
     Attributes:
+        rollback_to: Where `peerupgrade rollback` leads by default; null if that is not known.
         switch_pending: Whether the acting version is about to rise, or a node has not confirmed it
             yet. It is also true while the store is not verified.
         verified: False while the store may have lost writes, so that this report may be outdated.
@@ -170,6 +171,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     failed_starts: tuple[str, ...] = ()
     failed_jobs: tuple[str, ...] = ()
     failing: tuple[str, ...] = ()
+    rollback_to: str | None = None
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):
@@ -377,6 +379,9 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
         order: The nodes that get `version` installed, first to last.
         strategy: The options for installing it node by node; null if nothing is installed.
         warnings: The safeguards that this installation would lack, such as health checks.
+        waits_for: The nodes that do not answer. It ends only once they are back, or excluded.
+        gives_up: The release whose rollout would be rolled back; otherwise null.
+        repeats: The rollout that does this already, or has done it; otherwise null.
     """
 
     ok: bool = False
@@ -388,6 +393,9 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
     order: tuple[str, ...] = ()
     strategy: StrategyOptions | None = None
     warnings: tuple[str, ...] = ()
+    waits_for: tuple[str, ...] = ()
+    gives_up: str | None = None
+    repeats: AcceptedRollout | None = None
 
 
 class Admission(Response, frozen=True, kw_only=True):

@@ -199,11 +199,10 @@ const ACTIONS = {
     { name: "strategy.budget", label: "Nodes that may be down at the same time", value: STRATEGY.budget, type: "number", min: 1 }, REASON],
   pause: ["Pause the rollout", "v1/upgrade/pause", "No further node is taken down. Nodes that are down finish their upgrade.", REASON],
   resume: ["Resume the rollout", "v1/upgrade/resume", "The next nodes are taken down.", REASON],
-  abort: ["Abort the rollout", "v1/upgrade/abort", "It ends once the nodes that are down are back. With a rollback, every node returns to the last good release.",
-    { name: "rollback", label: "Roll back", type: "checkbox" }, REASON],
+  abort: ["Abort the rollout", "v1/upgrade/abort", "It ends once the nodes that are down are back. Every node keeps the release that it has.", REASON],
   retry: ["Retry the failed step", "v1/upgrade/retry", "The node runs the step again.", REASON],
-  rollback: ["Roll back all nodes", "v1/upgrade/abort", "Every node returns to the last good release, and the rollout ends.",
-    { name: "rollback", type: "hidden", value: true }, REASON],
+  rollback: ["Roll back all nodes", "v1/downgrade/start", "Every node returns to this release. A rollout that is in progress is given up.",
+    { name: "version", label: "Version to return to", required: true }, { name: "install", type: "hidden", value: true }, REASON],
   skip: ["Skip the node", "v1/upgrade/skip", "The rollout goes on without it. It holds back the acting version until it is upgraded.", REASON],
   exclude: ["Exclude the member", "v1/exclude", "The cluster no longer waits for it. It returns only as a new member. This neither stops nor drains its program, which may still be serving after its agent has stopped.",
     { name: "confirm_stopped", label: "I have checked that its node and its program have stopped", type: "checkbox" }, REASON],
@@ -213,11 +212,11 @@ const ACTIONS = {
 
 const ABOUT_ONE = ["retry", "skip", "exclude"];
 
-/** A button for an action on the whole cluster, or on these nodes. */
-function actionButton(action, subjects = []) {
+/** A button for an action on the whole cluster, or on these nodes. `values` fill in its form. */
+function actionButton(action, subjects = [], values = {}) {
   const names = ABOUT_ONE.includes(action) ? subjects : [];
   // With its key, a button that has the focus never turns into another action.
-  return h("button", { type: "button", "data-key": action, click: () => open(action, names) }, titleOf(action, names));
+  return h("button", { type: "button", "data-key": action, click: () => open(action, names, values) }, titleOf(action, names));
 }
 
 const FOR_SEVERAL = { retry: "Retry the failed step on", skip: "Skip", exclude: "Exclude" };
@@ -235,14 +234,14 @@ function field({ name, label, type = "text", required = false, value, min }) {
   return type === "checkbox" ? h("label", { class: "check" }, input, label) : h("label", {}, label, input);
 }
 
-function open(action, names) {
+function open(action, names, values) {
   const [, path, effect, ...fields] = ACTIONS[action];
   const title = titleOf(action, names);
   const by = { name: "by", label: "Your name", required: true, value: localStorage.getItem("by") || "" };
   const error = h("p", { class: "error", role: "alert" });
   const form = h("form", { method: "dialog" },
     h("h2", { id: "dialog-title" }, title), h("p", {}, effect),
-    [by, ...fields].map(field), error,
+    [by, ...fields].map((one) => field({ ...one, value: values[one.name] ?? one.value })), error,
     buttons(h("button", { class: "main" }, ACTIONS[action][0]), h("button", { type: "button", click: () => byId("dialog").close() }, "Cancel")));
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
@@ -268,7 +267,12 @@ async function ask(path, form, names) {
     else body[outer] = value;
   }
   localStorage.setItem("by", body.by);
-  if (!names.length) await call(path, body);
+  if (!names.length) await call(path, body).catch((problem) => {
+    // A token with the scope `operate` may roll back a rollout only as an abort.
+    const isAbort = problem.status === 403 && body.install && canRollBack(state.upgrade.rollout) && body.version === state.upgrade.rollback_to;
+    if (!isAbort) throw problem;
+    return call("v1/upgrade/abort", { by: body.by, reason: body.reason, rollback: true });
+  });
   for (const name of names) await call(path, { ...body, name });
 }
 
@@ -410,7 +414,9 @@ const canRollOut = () => sorted().some((one) => one.policy !== "serve");
 
 const bakeButton = ({ bake }) => (bake && !bake.is_over ? actionButton("endBake") : null);
 
-const rolloutButtons = (rollout) => [actionButton(rollout.pause ? "resume" : "pause"), actionButton("abort")];
+const canRollBack = (rollout) => rollout && !(rollout.task || rollout.downgrade || rollout.rollback);
+const rolloutButtons = (rollout) => [actionButton(rollout.pause ? "resume" : "pause"), actionButton("abort"),
+  canRollBack(rollout) ? actionButton("rollback", [], { version: state.upgrade.rollback_to }) : null];
 
 /** The tile of a member. `turn` is its place in the rollout, if there is one. */
 function tile(member, turn, size) {
@@ -450,9 +456,11 @@ function summary(members) {
   return `${nodes(members.length)}: ${[...groups].map(([text, inside]) => `${inside.length} with ${text}`).join(", ")}`;
 }
 
+const versionOf = (concern) => concern.ways.find((way) => way.act === "rollback")?.arguments?.[0] ?? state.upgrade.rollback_to;
+
 const remedyOf = (concern) => [
   concern.remedy && !concern.in_progress ? h("p", {}, `What to do: ${concern.remedy}`) : null,
-  buttons(concern.actions.map((action) => actionButton(action, concern.subjects))),
+  buttons(concern.actions.map((action) => actionButton(action, concern.subjects, { version: versionOf(concern) }))),
 ];
 
 /** The headline. It tells of the first concern, so the rest of that concern belongs here, and in no list. */

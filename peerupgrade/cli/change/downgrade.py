@@ -13,6 +13,7 @@ from peerupgrade.cli.options.common import By, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
 from peerupgrade.cli.terminal.show import print_item, print_message
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
 
@@ -36,10 +37,9 @@ async def plan(version: _Version, /, *, target: Target = DEFAULT) -> int:
 
 
 def verdict_text(plan: DowngradePlan) -> str:
-    """Return "go", or "no-go" with the number of obstacles, for the plan of a downgrade.
-
-    A downgrade lowers the acting version, and its plan lists the obstacles that forbid that.
-    """
+    """Return "go", or "no-go" with the number of obstacles, for the plan of a downgrade."""
+    if plan.ok and plan.waits_for:
+        return f"it would wait for {plain(names_in_prose(plan.waits_for))}"
     return "go" if plan.ok else f"no-go: {len(plan.obstacles)} below"
 
 
@@ -53,6 +53,8 @@ def print_obstacles(plan: DowngradePlan) -> None:
 def _print(plan: DowngradePlan) -> None:
     print(f"downgrade {plain(plan.acting)} -> {plain(plan.version)}: {verdict_text(plan)}")
     print_obstacles(plan)
+    for warning in plan.warnings:
+        print_message(plain(warning))
     if plan.ok:
         print_message(
             "all nodes would switch immediately, keep their installed software, and hold the acting"

@@ -1,17 +1,17 @@
-"""Return to an older version after a completed upgrade: `rollback`."""
+"""The way back to an older release: `rollback`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Any
 
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal
+from peerupgrade.api.rollout_goal import Goal, goal_of
 from peerupgrade.api.structs.strategy import strategy_of
-from peerupgrade.api.structs.upgrade import DowngradePlan
+from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
 from peerupgrade.cli.change import downgrade
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
@@ -21,7 +21,7 @@ from peerupgrade.cli.options.target import connect
 from peerupgrade.cli.terminal.descriptions import strategy_text
 from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
-from peerupgrade.errors import ConfigError, ExitCode
+from peerupgrade.errors import ConfigError, ExitCode, RefusedError
 
 
 @Parameter(name="*")
@@ -30,6 +30,7 @@ class RollbackScope(NodeScope):
     """The options of `peerupgrade rollback` other than its version and strategy."""
 
     yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False
+    now: Annotated[bool, flag("End the running steps of the rollout that is given up.")] = False
 
 
 _EVERY_NODE = RollbackScope()
@@ -39,9 +40,7 @@ _EVERY_NODE = RollbackScope()
 async def rollback(
     version: Annotated[
         str,
-        Parameter(
-            help="Older version to install on every node.", show_default="the previous version"
-        ),
+        Parameter(help="Older version to install on every node.", show_default="see above"),
     ] = "",
     /,
     *,
@@ -49,28 +48,46 @@ async def rollback(
     scope: RollbackScope = _EVERY_NODE,
     control: Control = DEFAULT_CONTROL,
 ) -> int:
-    """Return to an older version, even after the upgrade is complete.
+    """Return to an older version, during an upgrade or after it.
 
-    It first shows what it would do, or everything that forbids it, each with a remedy. Nothing
-    changes before every node has prepared the older version, for example by downloading it. Then
-    all nodes behave as that version at once, and get it installed one after the other, with the
-    same care and the same options as in an upgrade, also during a freeze. `peerupgrade upgrade
-    pause`, `skip`, `retry`, `abort` and `status` control it.
+    The default is the last good release while a rollout or an upgrade is unfinished, and otherwise
+    the version before the last upgrade. Name the version to make the command safe to repeat. It
+    first shows what it would do, or everything that forbids it, each with a remedy.
+
+    A rollout is rolled back without its waiting times: first the broken nodes, then the others in
+    reverse order. Otherwise, nothing changes before every node has prepared the older version, for
+    example by downloading it. Then all nodes behave as that version at once, and get it installed
+    with the same care and options as in an upgrade, also during a freeze. `peerupgrade upgrade
+    pause`, `skip`, `retry` and `status` control it.
 
     A node without an install step is drained, and serves again only once you have installed the
     version on it. If another tool deploys your nodes, use `peerupgrade downgrade start` instead.
 
     The exit code is 5 if something forbids it. With --wait it is 0 once the nodes have the version,
-    and 5 if the rollout pauses, is aborted or outlasts --timeout.
+    also in a repetition, and 5 if the rollout pauses, is aborted or outlasts --timeout.
 
     Examples:
-        peerupgrade rollback
-        peerupgrade rollback 1.0 --yes --soak 1m --reason "2.0 is slow" --wait
+        peerupgrade rollback 1.0
+        peerupgrade rollback 1.0 --yes --reason "2.0 is slow" --wait
     """
     client = connect(control)
     skip, strategy = await scope.left_out(client), chosen.given() or None
-    version = version or await _previous_version(client)
-    plan = await client.plan_downgrade(version=version, install=True, skip=skip, strategy=strategy)
+    before = await client.upgrade()
+    good = before.rollback_to or await _default_of_older_node(client, before, version)
+    version = version or good
+    now = scope.now and before.rollback_to is not None  # an older node would refuse the field
+    asked: dict[str, Any] = {"version": version, "skip": skip, "strategy": strategy, "now": now}
+    plan = await client.plan_downgrade(**asked, install=True)
+    running = before.rollout
+    # Older nodes, and tokens with the scope `operate`, allow this only as an abort.
+    is_abort = running is not None and running.kind.can_be_rolled_back and not running.rollback
+    is_abort = is_abort and version == good and not (skip or strategy)
+    if running and is_abort and before.rollback_to is None:
+        plan = DowngradePlan(ok=True, version=version, gives_up=running.version)
+    if plan.repeats is not None and control.waits:
+        goal = Goal(plan.repeats.id, plan.repeats.rollback, for_any_cause=True)
+        message = f"the rollback to {version} has begun already"
+        return await control.finish(client, await client.upgrade(), message, goal)
     if plan.obstacles:
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
@@ -82,38 +99,53 @@ async def rollback(
     if not (scope.yes or is_confirmed("Roll back?", may_ask=not control.as_json)):
         print_message("nothing was changed")
         return ExitCode.OK
-    requested = await client.start_downgrade(
-        version=version,
-        by=author(control.by),
-        reason=control.reason,
-        install=True,
-        skip=skip,
-        strategy=strategy,
-    )
+    by, message = author(control.by), f"the rollback to {version} started"
+    try:
+        requested = await client.start_downgrade(
+            **asked, install=True, by=by, reason=control.reason
+        )
+    except (ConfigError, RefusedError) as error:
+        is_final = before.rollback_to and isinstance(error, RefusedError)
+        if is_final or not (is_abort and plan.gives_up):
+            raise
+        upgrade = await client.abort_upgrade(
+            by=by, reason=control.reason, rollback=True, now=scope.now
+        )
+        goal = Goal(goal_of(upgrade).rollout_id, rolls_back=True)
+        return await control.finish(client, upgrade, message, goal)
     is_decided = requested.downgrade is None  # the rollout has begun, and does the rest
     if not (is_decided or await downgrade.is_lowered(client, requested.downgrades, settled=False)):
         await downgrade.print_refusal(client)
         return ExitCode.NOT_SETTLED
-    upgrade, goal = await client.upgrade(), Goal(requested.rollout_id)
-    return await control.finish(client, upgrade, f"the rollback to {version} started", goal)
+    # A rollback keeps the id of its rollout, whereas a downgrade gets a new one.
+    earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
+    goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
+    return await control.finish(client, await client.upgrade(), message, goal)
 
 
-async def _previous_version(client: Client) -> str:
-    """Return the acting version before the last upgrade, whether that is complete or not.
+async def _default_of_older_node(client: Client, upgrade: Upgrade, version: str) -> str:
+    """Return the version to go back to, as far as it is certain without `rollback_to`; or "".
 
     Raises:
-        ConfigError: The cluster does not know that version, or has already returned to it.
+        ConfigError: It is not, and the operator has named no `version` either.
     """
-    cluster = await client.cluster()
-    last = cluster.last_upgrade
-    if cluster.upgrade is not None:
-        return cluster.upgrade.before
-    if last is not None and last.version == cluster.acting:
-        return last.before
-    raise ConfigError(
-        f"the cluster knows no version before {cluster.acting}",
-        hint="name one: peerupgrade rollback VERSION",
-    )
+    cluster, rollout = await client.cluster(), upgrade.rollout
+    begun, last, default = cluster.upgrade, cluster.last_upgrade, ""
+    if rollout is not None and rollout.kind.can_be_rolled_back:
+        # If an upgrade was unfinished before, the last good release may be a newer one.
+        is_only = begun is None or (begun.started_at_ms or 0) >= (rollout.started_at_ms or 0)
+        if is_only and rollout.version != cluster.acting:
+            default = cluster.acting or ""
+    elif begun is not None:
+        default = begun.before
+    elif last is not None and last.version == cluster.acting:
+        default = last.before
+    if not (default or version):
+        raise ConfigError(
+            f"the cluster knows no version before {cluster.acting}",
+            hint="name one: peerupgrade rollback VERSION",
+        )
+    return default
 
 
 def _print(plan: DowngradePlan) -> None:
@@ -126,6 +158,8 @@ def _print(plan: DowngradePlan) -> None:
 def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     version = plain(plan.version)
     yield "rollback", f"to {version}: {downgrade.verdict_text(plan)}"
+    if plan.gives_up:
+        yield "at once", f"the rollout to {plain(plan.gives_up)} is given up"
     if plan.ok and plan.lowers:
         yield "first", f"nodes that have a prepare step get {version} ready, and keep serving"
         yield "at once", f"all nodes behave as {version}, no longer as {plain(plan.acting)}"
@@ -133,9 +167,9 @@ def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
         yield "then", f"{plain(plan.order[0])} gets {version}"
     elif plan.order:
         yield "then", f"{', '.join(map(plain, plan.order))} get {version}, in this order"
-    if plan.strategy is not None:
+    if plan.strategy is not None and (plan.ok or plan.order):
         yield "strategy", strategy_text(strategy_of(plan.strategy))
-    if plan.ok:
+    if plan.ok and not plan.gives_up:
         shared = f"{version} can read all {plan.records} records" if plan.records else "none shared"
         yield "data", f"{shared}; what programs store elsewhere is not checked"
     for warning in plan.warnings:

@@ -459,15 +459,16 @@ async def abort(
 ) -> int:
     """End the rollout; nodes that are down come back.
 
-    Every node keeps its installed version. With --rollback, every node that has another release is
-    drained and gets the last good one: first the broken nodes, then the others in reverse order. A
-    rollback can also follow an abort or the end of the rollout, until the acting version has risen.
-    The acting version does not rise to an aborted release, even if every node has it.
+    Every node keeps its installed version; to go back, use `peerupgrade rollback VERSION`. The
+    acting version does not rise to an aborted release, even if every node has it.
+
+    --rollback is for pipelines, which can call it after any failure. It rolls back the current or
+    last rollout to the last good release, and is refused once the acting version has risen.
 
     With --wait the exit code is 0 after a complete rollback, and 5 after an abort without one.
 
     Examples:
-        peerupgrade upgrade abort --rollback --reason "2.0 is too slow" --wait
+        peerupgrade upgrade abort --reason "2.0 is too slow"
         peerupgrade upgrade abort --now
     """
     client = connect(control)

@@ -12,11 +12,11 @@ when an operator starts a rollout of it again, or lets the acting version reach 
 from __future__ import annotations
 
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
-from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.versions import Version
 
 
-def good_release(record: FormedRecord, rollout: Rollout) -> Version:
+def good_release(record: FormedRecord, rollout: Rollout | EndedRollout) -> Version:
     """Return the release that a rollback of this rollout installs.
 
     It is never below the acting version, because no member could serve with it then.
@@ -52,14 +52,15 @@ def given_up(record: ClusterRecord) -> tuple[Version, ...]:
         release
         for release in releases
         if not record.acting.satisfies(release)
-        and not (is_named and rollout is not None and _is_build_of(rollout.version, release))
+        and not (is_named and rollout is not None and is_build_of(rollout.version, release))
     )
 
 
 def is_given_up(record: ClusterRecord, version: Version) -> bool:
     """True if an earlier rollout has given this release up."""
-    return any(_is_build_of(version, release) for release in given_up(record))
+    return any(is_build_of(version, release) for release in given_up(record))
 
 
-def _is_build_of(version: Version, release: Version) -> bool:
+def is_build_of(version: Version, release: Version) -> bool:
+    """True if `version` is that release, and also its build if the release names one."""
     return version == release and version.satisfies(release)

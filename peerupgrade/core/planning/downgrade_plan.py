@@ -2,20 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
+from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.names import names_in_prose, sort_naturally
+from peerupgrade.core.model.rollout import EndedRollout, Rollout
+from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import ASK_WHY, exclude, in_words, start
 from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
-from peerupgrade.core.raising.downgrade import Obstacle
+from peerupgrade.core.raising.downgrade import Obstacle, obstacles
+from peerupgrade.core.rollout.commands import IN_ROLLBACK
 from peerupgrade.core.rollout.downgrade import (
     StartDowngrade,
     as_rollback,
     new_downgrade,
+    repeated_rollout,
     rollout_obstacles,
 )
 from peerupgrade.core.rollout.members import takes_part
+from peerupgrade.core.rollout.offers import Offers
 
 
 class DowngradePlan(Struct, frozen=True):
@@ -25,14 +38,30 @@ class DowngradePlan(Struct, frozen=True):
         obstacles: Everything that forbids the downgrade.
         order: The members that get the older version, first to last.
         warnings: Warnings about missing safeguards, such as health checks.
+        waits_for: The members that are down, and without which it cannot end.
+        strategy: The options that apply; None if nothing is installed.
+        gives_up: The release whose rollout is rolled back, if that is what the command does.
+        repeats: The rollout that does this already, or has done it.
     """
 
     obstacles: tuple[Obstacle, ...]
     order: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    waits_for: tuple[str, ...] = ()
+    strategy: Strategy | None = None
+    gives_up: Version | None = None
+    repeats: Rollout | EndedRollout | None = None
 
 
-def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan:
+def plan_lowering(snapshot: Snapshot, version: Version, liveness: Liveness) -> DowngradePlan:
+    """Predict what lowering only the acting version would do, and what forbids it."""
+    plan = DowngradePlan(_offered(snapshot, obstacles(snapshot, version)))
+    return plan if plan.obstacles else _with_dead(plan, snapshot, liveness, lowers=True)
+
+
+def plan_downgrade(
+    snapshot: Snapshot, command: StartDowngrade, liveness: Liveness = ALL_ALIVE
+) -> DowngradePlan:
     """Predict what installing an older release on the members would do, and what forbids it.
 
     Nothing is changed.
@@ -41,11 +70,14 @@ def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan
         RefusedError: One of the command's options would have no effect.
         UnknownMemberError: The command asks to skip a node that is not a member.
     """
-    obstacles = tuple(rollout_obstacles(snapshot, command))
+    found = _offered(snapshot, rollout_obstacles(snapshot, command))
     if not is_formed(snapshot):
-        return DowngradePlan(obstacles)
-    record = snapshot.record
-    rollout = as_rollback(snapshot, command) or new_downgrade(snapshot, record, command)
+        return DowngradePlan(found, strategy=command.strategy)
+    record, rollback = snapshot.record, as_rollback(snapshot, command)
+    if found and found[0].rule in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO):
+        repeats = repeated_rollout(snapshot, command)
+        return DowngradePlan(found, strategy=command.strategy, repeats=repeats)
+    rollout = rollback or new_downgrade(snapshot, record, command)
     lowered = replace(record, acting=min(record.acting, command.version))
     batches = forecast_rollout(replace(snapshot, record=lowered), rollout, 0).batches
     first = (turn.node for turn in rollout.turns if turn.restores and turn.node in snapshot.members)
@@ -56,8 +88,38 @@ def plan_downgrade(snapshot: Snapshot, command: StartDowngrade) -> DowngradePlan
         for member in snapshot.members.values()
         if not takes_part(member) and member.installed > command.version
     ]
-    warnings = (
-        *monitoring_warnings(snapshot, members, rollout.strategy, None),
-        *platform_warnings(left_alone if order else (), command.version),
+    strategy, warnings = (
+        rollout.strategy,
+        platform_warnings(left_alone if order else (), command.version),
     )
-    return DowngradePlan(obstacles, order, warnings)
+    if rollback is None:
+        warnings = (*monitoring_warnings(snapshot, members, strategy, None), *warnings)
+    else:
+        strategy = Strategy(**{name: getattr(strategy, name) for name in IN_ROLLBACK})
+    gives_up = rollback.version if rollback is not None else None
+    plan = DowngradePlan(found, order, warnings, strategy=strategy, gives_up=gives_up)
+    return _with_dead(plan, snapshot, liveness, lowers=command.version < record.acting)
+
+
+def _offered(snapshot: Snapshot, found: Iterable[Obstacle]) -> tuple[Obstacle, ...]:
+    offers = Offers(snapshot)
+    return tuple(replace(one, ways=offers.of(one.ways) or (ASK_WHY,)) for one in found)
+
+
+def _with_dead(
+    plan: DowngradePlan, snapshot: Snapshot, liveness: Liveness, *, lowers: bool
+) -> DowngradePlan:
+    """Return the plan with a warning about the members that cannot do their part.
+
+    They are no obstacle, because they may return. A skip does not help if the acting version falls,
+    since every serving member must confirm that before any is taken down (R13).
+    """
+    silent = liveness.names(Verdict.DOWN, Verdict.STOPPED, Verdict.CUT_OFF)
+    serving = {n for n in silent if snapshot.members[n].membership is MembershipState.SERVING}
+    names = tuple(sort_naturally(silent.intersection(plan.order).union(serving if lowers else ())))
+    if not names:
+        return plan
+    stalls = "no node can get the older release" if lowers and serving else "it cannot end"
+    ways = start(*names, words="start or reconnect {nodes}"), exclude(*names)
+    warning = f"{stalls} without an answer from {names_in_prose(names)}: {in_words(ways)}"
+    return replace(plan, waits_for=names, warnings=(warning, *plan.warnings))

@@ -46,47 +46,51 @@ from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import in_words
+from peerupgrade.core.model.ways import (
+    A_WORKING_RELEASE,
+    ASK_WHY,
+    Act,
+    Refusal,
+    Way,
+    Ways,
+    fix,
+    in_words,
+    install,
+    run,
+    wait,
+)
 from peerupgrade.core.raising.blockers import settle_blockers
 from peerupgrade.core.raising.startups import is_paused_for_startup
 from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
-from peerupgrade.errors import RefusedError
+
+AGAIN_AFTERWARDS = wait("repeat this command once that has ended")
 
 
 class Obstacle(Struct, frozen=True):
-    """One reason why the cluster cannot return to an older version, with evidence and a remedy."""
+    """One reason why the cluster cannot return to an older version, with the ways on from it."""
 
     rule: Rule
     evidence: str
-    remedy: str
+    ways: Ways
+
+    @property
+    def remedy(self) -> str:
+        """The ways on, in words."""
+        return in_words(self.ways)
 
 
 def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
     """Return everything that forbids lowering the acting version to `target`."""
     if not is_formed(snapshot):
-        return [
-            Obstacle(
-                Rule.FORMING,
-                rule_text(Rule.FORMING),
-                "peerupgrade why shows what blocks it",
-            )
-        ]
+        return [Obstacle(Rule.FORMING, rule_text(Rule.FORMING), (ASK_WHY,))]
     record = snapshot.record
     if not snapshot.verified:
-        return [
-            Obstacle(
-                Rule.UNVERIFIED,
-                "the store has not been verified since it restarted or failed over",
-                "wait; peerupgrade why shows what blocks it",
-            )
-        ]
+        evidence = "the store has not been verified since it restarted or failed over"
+        return [Obstacle(Rule.UNVERIFIED, evidence, (wait(), ASK_WHY))]
     if target >= record.acting:
+        evidence = f"the cluster acts at {record.acting}, which is not newer than {target}"
         return [
-            Obstacle(
-                Rule.NOT_LOWER,
-                f"the cluster acts at {record.acting}, which is not newer than {target}",
-                f"use a version older than {record.acting}",
-            )
+            Obstacle(Rule.NOT_LOWER, evidence, (fix(f"use a version older than {record.acting}"),))
         ]
     has_no_operating_member = _has_no_operating_member(snapshot)  # mutant: R61
     has_failed = has_no_operating_member or is_paused_for_startup(record)
@@ -118,9 +122,7 @@ def _activity_obstacles(
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
-            Rule.ROLLOUT_UNDER_WAY,
-            in_progress(record.rollout),
-            in_words(ways_to_end(record.rollout)),
+            Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), ways_to_end(record.rollout)
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
     if (is_upgrading or record.is_raising or record.data != record.acting) and not has_failed:
@@ -128,16 +130,20 @@ def _activity_obstacles(
             member.id for member in snapshot.members.values() if member.installed != record.acting
         ]
         others = f", and {names_in_prose(above)} have another version installed" if above else ""
+        undo = (
+            run(Act.ROLLBACK, record.acting).to("undo it").before(AGAIN_AFTERWARDS),
+            install(record.acting, *above),
+        )
         yield Obstacle(
             Rule.UPGRADE_UNDER_WAY,
             f"an upgrade is in progress: the cluster acts at {record.acting}{others}",
-            f"wait until it is complete (peerupgrade why), or install {record.acting} everywhere",
+            (*(undo if above else ()), wait("wait until it is complete (peerupgrade why)")),
         )
     if record.repartition is not None:
         yield Obstacle(
             Rule.REPARTITION_UNDER_WAY,
             f"records are being moved to {record.repartition.to} partitions",
-            "wait for its end; peerupgrade data show shows the progress",
+            (wait("wait for its end; peerupgrade data show shows the progress"),),
         )
     waiting = settle_blockers(snapshot)
     if (waiting or not record.is_settled) and not has_no_operating_member:
@@ -145,7 +151,7 @@ def _activity_obstacles(
         yield Obstacle(
             Rule.NOT_SETTLED,
             evidence or f"the cluster has not settled at {record.acting}",
-            waiting[0].remedy if waiting else "no action needed: the master records it shortly",
+            waiting[0].ways if waiting else (wait("wait a moment, until the master records it"),),
         )
 
 
@@ -179,27 +185,29 @@ def _member_obstacles(
             yield Obstacle(
                 Rule.LOWEST_ABOVE_TARGET,
                 f"{member.id} supports {member.lowest} and newer, not {target}",
-                f"install a version on {member.id} that supports {target}",
+                (fix(f"install a version on {{nodes}} that supports {target}", member.id),),
             )
         if member.installed < target:
             yield Obstacle(
                 Rule.INSTALLED_BELOW_TARGET,
                 f"{member.id} has {member.installed}, which is older than {target}",
-                f"install {target} or newer on {member.id}",
+                (install(target, member.id, words=f"install {target} or newer on {{nodes}}"),),
             )
 
 
 def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
     record = snapshot.record
     for name, view in sorted(snapshot.whole_collections.items()):
+        delete = fix(
+            f"delete these records of {name!r} first, because they cannot be converted back"
+        )
         for format_, number in sorted(view.counts.items()):
             if not _can_read(record, format_, target):
                 yield Obstacle(
                     Rule.NEWER_DOCUMENTS,
                     f"{counted(number, 'record')} of {name!r} {'is' if number == 1 else 'are'} in"
                     f" the format of {format_}, which {target} cannot read",
-                    f"delete these records of {name!r} first, because they cannot be converted"
-                    " back",
+                    (delete,),
                 )
 
 
@@ -231,11 +239,11 @@ def _hook_obstacles(
             evidence = f"the {phase} hooks for {version} have run, and cannot be undone"
             if (phase, version) in commands:
                 evidence += " (not every attempt is known to have said that a rollback is safe)"
-            yield Obstacle(
-                Rule.HOOK_HAS_RUN,
-                evidence,
-                f"upgrade to a version that fixes {version} instead",
-            )
+            yield Obstacle(Rule.HOOK_HAS_RUN, evidence, (_fix_instead(version),))
+
+
+def _fix_instead(version: Version) -> Way:
+    return install(A_WORKING_RELEASE, words=f"upgrade to a version that fixes {version} instead")
 
 
 def _forgotten_migration(snapshot: FormedSnapshot) -> Iterator[Obstacle]:
@@ -247,12 +255,13 @@ def _forgotten_migration(snapshot: FormedSnapshot) -> Iterator[Obstacle]:
     if record.acting not in known and any(
         has_command(member, phase) for member in snapshot.members.values()
     ):
+        without = fix(f"run all agents without {phase.command} during the rollback")
+        checked = "if you have checked the data yourself"
         yield Obstacle(
             Rule.HOOK_HAS_RUN,
             f"the store may have lost writes, and does not know whether the {phase.command} of"
             f" {record.acting} allows a rollback",
-            f"upgrade to a version that fixes {record.acting} instead; or, if you have checked the"
-            f" data yourself, run all agents without {phase.command} during the rollback",
+            (_fix_instead(record.acting), replace(without, condition=checked)),
         )
 
 
@@ -294,17 +303,21 @@ def requested_obstacles(record: ClusterRecord | None) -> list[Obstacle]:
         return []
     requested = record.downgrade
     evidence = f"a downgrade to {requested.version} is in progress, requested by {requested.by}"
-    return [Obstacle(Rule.DOWNGRADE_UNDER_WAY, evidence, "wait a moment for the master's decision")]
+    decision = wait("wait a moment for the master's decision; peerupgrade history shows it")
+    return [Obstacle(Rule.DOWNGRADE_UNDER_WAY, evidence, (decision,))]
 
 
 def check_obstacles(found: Sequence[Obstacle]) -> None:
     """Refuse a downgrade if there are any obstacles to it."""
-    if found:
-        raise RefusedError(
-            "; ".join(obstacle.evidence for obstacle in found),
-            rule=found[0].rule,
-            hint="; ".join(dict.fromkeys(obstacle.remedy for obstacle in found)),
-        )
+    if not found:
+        return
+    # All obstacles must be removed, unless one is final, or its way ends with another attempt.
+    final = [obstacle for obstacle in found if obstacle.rule == Rule.HOOK_HAS_RUN]
+    first, *others = dict.fromkeys(obstacle.ways[0] for obstacle in found)
+    ways = (final or found)[0].ways
+    if others and not (final or first.then):
+        ways = (first.before(*others),)
+    raise Refusal("; ".join(obstacle.evidence for obstacle in found), found[0].rule, *ways)
 
 
 def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) -> ClusterRecord:

@@ -13,6 +13,7 @@ from peerupgrade.core.model.record import Bake, LevelBake, SchemaBake
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.ways import Act, Refusal, look, run
 from peerupgrade.core.raising.bake import baked_level, baked_version
 from peerupgrade.core.raising.schema_bake import awaited_schemas, rivals, valid_bakes
 from peerupgrade.core.raising.undisturbed import (
@@ -24,7 +25,6 @@ from peerupgrade.core.raising.undisturbed import (
 from peerupgrade.core.rollout.bystanders import overrule_disturbances
 from peerupgrade.core.rollout.changes import lift_pause_of
 from peerupgrade.core.rollout.timing import rollout_bake
-from peerupgrade.errors import RefusedError
 
 
 class EndBake(Struct, frozen=True):
@@ -71,11 +71,9 @@ def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
     return SetBake(record.revision, bake, *entry, rollout, level_bake, schemas)
 
 
-def _no_bake(rollout: Rollout | None) -> RefusedError:
-    hint = (
-        "it begins once all members have a newer release and are healthy; peerupgrade why shows"
-        " what is missing"
-    )
+def _no_bake(rollout: Rollout | None) -> Refusal:
+    begins = "it begins once all members have a newer release and are healthy"
+    ways = [look(f"{begins}; peerupgrade why shows what is missing")]
     if rollout is not None and rollout.strategy.bake_ms:
-        hint += ". To drop it from the rollout in advance: peerupgrade upgrade change --bake 0s"
-    return RefusedError("no bake time is running", rule=Rule.NO_BAKE, hint=hint)
+        ways.append(run(Act.CHANGE, "--bake", "0s").to("drop it from the rollout in advance"))
+    return Refusal("no bake time is running", Rule.NO_BAKE, *ways)

@@ -13,7 +13,8 @@ from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Changes, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
-from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.core.model.ways import Refusal, fix
+from peerupgrade.errors import UnknownMemberError
 
 _OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
 
@@ -98,10 +99,10 @@ def check_has_effect(rollout: Rollout, changes: Changes) -> None:
     `RefusedError`.
     """
     if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
-        raise RefusedError(
+        raise Refusal(
             f"{rollout.title} installs nothing new, so there is nothing to bake or to roll back",
-            rule=Rule.NOTHING_TO_ROLL_BACK,
-            hint="leave out --bake, --probation and --on-unhealthy",
+            Rule.NOTHING_TO_ROLL_BACK,
+            fix("leave out --bake, --probation and --on-unhealthy"),
         )
 
 

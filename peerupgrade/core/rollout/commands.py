@@ -40,8 +40,27 @@ from peerupgrade.core.model.snapshot import (
     is_formed,
 )
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import Refusal, in_words
-from peerupgrade.core.raising.downgrade import RequestDowngrade, request_downgrade
+from peerupgrade.core.model.ways import (
+    A_WORKING_RELEASE,
+    ASK_WHY,
+    ROLL_BACK,
+    ROLL_OUT_FIX,
+    Act,
+    If,
+    Refusal,
+    Ways,
+    fix,
+    look,
+    run,
+    wait,
+)
+from peerupgrade.core.raising.downgrade import (
+    AGAIN_AFTERWARDS,
+    RequestDowngrade,
+    check_obstacles,
+    request_downgrade,
+    requested_obstacles,
+)
 from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
@@ -62,7 +81,12 @@ from peerupgrade.core.rollout.changes import (
     take_in,
     with_rollout,
 )
-from peerupgrade.core.rollout.downgrade import StartDowngrade, start_downgrade
+from peerupgrade.core.rollout.downgrade import (
+    SEE_VERSIONS,
+    StartDowngrade,
+    after_abort,
+    start_downgrade,
+)
 from peerupgrade.core.rollout.members import (
     are_all_left_alone,
     changed_members,
@@ -75,13 +99,18 @@ from peerupgrade.core.rollout.members import (
     version_before,
 )
 from peerupgrade.core.rollout.preparation import failed_preparations, retry_preparations
-from peerupgrade.core.rollout.rollback import reopened_rollback, roll_back_all, with_last_good
+from peerupgrade.core.rollout.rollback import (
+    reopened_rollback,
+    roll_back_all,
+    rollback_target,
+    with_last_good,
+)
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress, turn_text
-from peerupgrade.errors import RefusedError
 
-_ASK_WHY = "peerupgrade why says what the rollback waits for"
-_IN_ROLLBACK = {"budget", "budget_percent", "one_zone"}
+_SEE_NODES = look("peerupgrade upgrade status shows the state of each node")
+_SKIP_FEWER = fix("skip fewer nodes")
+IN_ROLLBACK = {"budget", "budget_percent", "one_zone"}
 
 
 class StartRollout(Struct, frozen=True):
@@ -216,11 +245,7 @@ def apply_command(
     if isinstance(command, ChangePartitions):
         return change_partitions(snapshot, command)
     if not is_formed(snapshot):
-        raise RefusedError(
-            rule_text(Rule.FORMING),
-            rule=Rule.FORMING,
-            hint="peerupgrade why shows what blocks it",
-        )
+        raise Refusal(rule_text(Rule.FORMING), Rule.FORMING, ASK_WHY)
     record = snapshot.record
     if isinstance(command, StartRollout):
         rollout, kind = (
@@ -245,64 +270,39 @@ def _roll_back_ended(
 
     Only the command to abort with a rollback is possible then. Any other raises `RefusedError`.
     """
-    hint, last = "peerupgrade upgrade start VERSION", record.rollout_end
-    if last is None:
-        raise RefusedError("no rollout is under way", rule=Rule.NO_ROLLOUT, hint=hint)
-    if not isinstance(command, AbortRollout) or not command.rollback:
-        hint += _rollback_hint(snapshot, record)
-        raise RefusedError("no rollout is under way", rule=Rule.NO_ROLLOUT, hint=hint)
-    _check_no_downgrade(record)
+    last, start = record.rollout_end, run(Act.ROLL_OUT, A_WORKING_RELEASE).to("begin one")
+    if last is None or not isinstance(command, AbortRollout) or not command.rollback:
+        raise Refusal("no rollout is under way", Rule.NO_ROLLOUT, *_undo(snapshot), start)
+    check_obstacles(requested_obstacles(record))
     rollback = reopened_rollback(snapshot, command.by, command.reason)
     if rollback is None:
-        raise RefusedError(
-            f"the last rollout was a downgrade to {last.version}, which cannot be rolled back",
-            rule=Rule.NOTHING_TO_ROLL_BACK,
-            hint=f"to install a newer release: {hint}; to complete the downgrade: peerupgrade"
-            f" rollback {last.version}",
-        )
+        message = f"the last rollout was a downgrade to {last.version}, which cannot be rolled back"
+        raise Refusal(message, Rule.NOTHING_TO_ROLL_BACK, *_undo(snapshot), ROLL_OUT_FIX)
     _check_not_too_late(snapshot, rollback)
     if not pending_members(with_rollout(snapshot, rollback)):
         back = [member.id for member in changed_members(snapshot, rollback)]
-        raise RefusedError(
-            f"no node has {last.version} from the last rollout"
-            + (f": {join_names(back)} got the last good release back" if back else ""),
-            rule=Rule.NOTHING_TO_ROLL_BACK,
-            hint="peerupgrade members lists the installed versions",
-        )
+        message = f"no node has {last.version} from the last rollout"
+        message += f": {join_names(back)} got the last good release back" if back else ""
+        raise Refusal(message, Rule.NOTHING_TO_ROLL_BACK, *_undo(snapshot), SEE_VERSIONS)
     return rollback
 
 
-def _rollback_hint(snapshot: FormedSnapshot, record: ClusterRecord) -> str:
-    """Suggest a rollback if the last rollout has changed nodes that could be rolled back.
-
-    The text is appended to the hint of a refusal. It is "" if there are no such nodes.
-    """
-    last = reopened_rollback(snapshot)
-    if last is None:
-        return ""
-    left = pending_members(with_rollout(snapshot, last))
-    names = join_names([member.id for member in left])
-    return f"; or remove {last.version} from {names}: upgrade abort --rollback" if left else ""
-
-
-def _check_no_downgrade(record: ClusterRecord) -> None:
-    if record.downgrade is not None:
-        raise RefusedError(
-            f"a downgrade to {record.downgrade.version} is in progress, requested by"
-            f" {record.downgrade.by}",
-            rule=Rule.DOWNGRADE_UNDER_WAY,
-            hint="wait a moment; peerupgrade history shows the result",
-        )
+def _undo(snapshot: FormedSnapshot) -> Ways:
+    """Return the way back from an unfinished upgrade. It never removes the last good release."""
+    good = rollback_target(snapshot)
+    if good is None or good < snapshot.record.acting:
+        return ()
+    return (run(Act.ROLLBACK, good).to("return to the last good release"),)
 
 
 def _check_idle(record: ClusterRecord) -> None:
-    _check_no_downgrade(record)
+    check_obstacles(requested_obstacles(record))
     if (rollout := record.rollout) is not None:
-        raise RefusedError(
-            in_progress(rollout),
-            rule=Rule.ROLLOUT_UNDER_WAY,
-            hint=in_words(ways_to_end(rollout)),
+        ways = (
+            way.before(AGAIN_AFTERWARDS) if way.act in (Act.ABORT, Act.ROLLBACK) else way
+            for way in ways_to_end(rollout)
         )
+        raise Refusal(in_progress(rollout), Rule.ROLLOUT_UNDER_WAY, *ways)
 
 
 def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTask) -> Rollout:
@@ -315,9 +315,7 @@ def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTa
     rollout = leave_out(snapshot, rollout, command.skip)
     if not pending_members(with_rollout(snapshot, rollout)):
         _check_takes_part(snapshot.members.values())
-        raise RefusedError(
-            "every node is skipped", rule=Rule.NOTHING_TO_DO, hint="skip fewer nodes"
-        )
+        raise Refusal("every node is skipped", Rule.NOTHING_TO_DO, _SKIP_FEWER)
     return rollout
 
 
@@ -325,29 +323,23 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
     version = command.version
     _check_idle(record)
     if version < record.floor:
-        raise RefusedError(
+        raise Refusal(
             f"the cluster acts at {record.floor}, which is newer than {version}",
-            rule=Rule.INSTALLED_BELOW_ACTING,
-            hint=f"use {record.floor} or newer; to return to {version}: peerupgrade rollback"
-            f" {version}{_candidate_hint(record.floor, version)}",
+            Rule.INSTALLED_BELOW_ACTING,
+            fix(f"use {record.floor} or newer{_candidate_hint(record.floor, version)}"),
+            run(Act.ROLLBACK, version).to(f"return to {version}"),
         )
     require_level(snapshot, *command.strategy.needs_level())
     rollout = new_rollout(snapshot, record, command)
     lacking = [member for member in snapshot.members.values() if lacks_release(member, version)]
     if not lacking and rollout.phase.goes_forward:
-        raise RefusedError(
-            f"every member has {version} or newer",
-            rule=Rule.NOTHING_TO_DO,
-            hint="peerupgrade members lists the installed versions"
-            + _rollback_hint(snapshot, record),
-        )
+        message = f"every member has {version} or newer"
+        raise Refusal(message, Rule.NOTHING_TO_DO, SEE_VERSIONS, *_undo(snapshot))
     _check_supported(snapshot, record, version, command.lowest)
     if not pending_members(with_rollout(snapshot, rollout)):
         _check_takes_part(lacking)
-        raise RefusedError(
-            f"every node that lacks {version} is skipped",
-            rule=Rule.NOTHING_TO_DO,
-            hint="skip fewer nodes",
+        raise Refusal(
+            f"every node that lacks {version} is skipped", Rule.NOTHING_TO_DO, _SKIP_FEWER
         )
     return _only_preparing(snapshot, rollout) if command.prepare_only else rollout
 
@@ -373,11 +365,8 @@ def _candidate_hint(newer: Version, version: Version) -> str:
 def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
     can_prepare = any(member.prepares for member in filter(takes_part, snapshot.members.values()))
     if not (rollout.phase.goes_forward and can_prepare):
-        raise RefusedError(
-            f"no node has to prepare {rollout.version}",
-            rule=Rule.NOTHING_TO_DO,
-            hint="give the nodes a prepare step, for example with the setting prepare_command",
-        )
+        way = fix("give the nodes a prepare step, for example with the setting prepare_command")
+        raise Refusal(f"no node has to prepare {rollout.version}", Rule.NOTHING_TO_DO, way)
     require_level(snapshot, levels.SCHEDULES, "prepare_only")
     return replace(rollout, prepare_only=True)
 
@@ -466,16 +455,12 @@ def _change(
             assert_never(command)
 
 
-def _already_aborted(rollout: Rollout) -> RefusedError:
+def _already_aborted(rollout: Rollout) -> Refusal:
     down = join_names([turn.node for turn in rollout.turns])
     ends = f"it ends when {down} is back" if down else "it ends in a moment"
-    restore = "; to return to the last good release: upgrade abort --rollback"
-    restore = restore if rollout.kind.can_be_rolled_back else ""
-    return RefusedError(
-        f"{rollout.title} is aborted already: {ends}",
-        rule=Rule.ABORTED,
-        hint=f"to interrupt running steps: upgrade abort --now{restore}",
-    )
+    message, now = f"{rollout.title} is aborted already: {ends}", run(Act.ABORT, "--now")
+    back = (ROLL_BACK,) if rollout.kind.can_be_rolled_back else ()
+    return Refusal(message, Rule.ABORTED, wait(), now.to("interrupt running steps"), *back)
 
 
 def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
@@ -483,11 +468,11 @@ def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
 
     A rollback ignores waiting times, maintenance windows and the pause after the first nodes.
     """
-    if not rollout.phase.is_careful and not _IN_ROLLBACK & set(changes):
-        raise RefusedError(
+    if not rollout.phase.is_careful and not IN_ROLLBACK & set(changes):
+        raise Refusal(
             f"the rollout to {rollout.version} is being rolled back, which this does not affect",
-            rule=Rule.ROLLING_BACK,
-            hint="only --budget and --one-zone apply to a rollback",
+            Rule.ROLLING_BACK,
+            fix("only --budget and --one-zone apply to a rollback"),
         )
 
 
@@ -504,13 +489,8 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
         raise _already_aborted(rollout)
     left = skip_member(snapshot, take_in(rollout, node), node, now=command.now)
     if left == rollout:
-        raise RefusedError(
-            f"{node} is skipped already",
-            rule=Rule.SKIPPED,
-            hint="to interrupt the running step: upgrade skip --now"
-            if turn is not None
-            else "peerupgrade upgrade status shows the state of each node",
-        )
+        now = run(Act.SKIP, "--now", node=node).to("interrupt the running step")
+        raise Refusal(f"{node} is skipped already", Rule.SKIPPED, now if turn else _SEE_NODES)
     return left
 
 
@@ -518,11 +498,8 @@ def _abort(
     snapshot: FormedSnapshot, rollout: Rollout, command: AbortRollout
 ) -> tuple[Rollout, str]:
     if command.rollback and not rollout.kind.can_be_rolled_back:
-        raise RefusedError(
-            f"{rollout.title} cannot be rolled back",
-            rule=Rule.NOTHING_TO_ROLL_BACK,
-            hint="to end it: peerupgrade upgrade abort",
-        )
+        end = run(Act.ABORT).to("end it")
+        raise Refusal(f"{rollout.title} cannot be rolled back", Rule.NOTHING_TO_ROLL_BACK, end)
     if command.rollback:
         back = roll_back_all(snapshot, rollout, now=command.now)
         _check_not_too_late(snapshot, back)
@@ -542,15 +519,11 @@ def _abort(
     return ended, HistoryKind.ROLLOUT_ABORTED
 
 
-def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> RefusedError:
-    left = nodes_left(snapshot)
-    sooner = "to stop it: upgrade pause; to leave a node at its version: upgrade skip NODE"
-    return RefusedError(
-        f"the rollout to {rollout.version} is being rolled back already; nodes left:"
-        f" {left or 'none'}",
-        rule=Rule.ROLLING_BACK,
-        hint=f"wait until every node has the last good release; {sooner if left else _ASK_WHY}",
-    )
+def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> Refusal:
+    left = nodes_left(snapshot) or "none"
+    message = f"the rollout to {rollout.version} is being rolled back already; nodes left: {left}"
+    stop = run(Act.PAUSE, "--reason", "stop").to("stop it")
+    return Refusal(message, Rule.ROLLING_BACK, *ways_to_end(rollout), stop)
 
 
 def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
@@ -560,40 +533,37 @@ def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
         earlier = version_before(rollback, changed[0])
         if rollback.last_good is not None and rollback.last_good < record.acting:
             earlier = rollback.last_good
-        raise RefusedError(
-            f"{changed[0].id} had {earlier}, but the cluster now acts at {record.acting}",
-            rule=Rule.ACTING_RISEN,
-            hint="roll out a newer version instead; or, once no rollout is in progress, check the"
-            f" data and return: peerupgrade rollback {earlier}",
-        )
+        message = f"{changed[0].id} had {earlier}, but the cluster now acts at {record.acting}"
+        if undo := _undo(snapshot):
+            message = f"{rollback.title} is complete, and a newer release has followed"
+            raise Refusal(message, Rule.ACTING_RISEN, *undo)
+        back = run(Act.ROLLBACK, earlier)
+        back = after_abort(record.rollout, back) if record.rollout else back
+        back = replace(back, condition=f"if {earlier} can read your data")
+        raise Refusal(message, Rule.ACTING_RISEN, back, ROLL_OUT_FIX)
 
 
 def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
     if rollout.pause is None and completed_stage(snapshot, rollout) is not None:
         return begin_next_stage(snapshot, rollout)
     if rollout.pause is None:
-        raise RefusedError(
-            "the rollout is not paused",
-            rule=Rule.NO_PAUSE,
-            hint="peerupgrade why shows what it waits for",
-        )
+        raise Refusal("the rollout is not paused", Rule.NO_PAUSE, ASK_WHY)
     for turn in rollout.turns:
         if is_stopped(turn_progress(snapshot.members.get(turn.node), turn), turn):
-            raise RefusedError(
+            raise Refusal(
                 f"the upgrade is not complete on {turn_text(turn, snapshot.members[turn.node])}",
-                rule=Rule.TURN_STOPPED,
-                hint=f"peerupgrade upgrade retry {turn.node}, or upgrade skip {turn.node}",
+                Rule.TURN_STOPPED,
+                fix("fix the cause").before(run(Act.RETRY, node=turn.node)),
+                give_up(rollout),
+                run(Act.SKIP, node=turn.node).only(If.TRUSTED),
             )
     paused_by, bystanders = rollout.pause.by, failed_bystanders(snapshot)
     if paused_by in blamed_members(snapshot):  # the operator has chosen to go on all the same
         rollout = overrule_disturbances(snapshot, rollout)
         snapshot = with_rollout(snapshot, rollout)
     for member, why in failed_after_upgrade(snapshot) if rollout.phase.is_careful else ():
-        raise RefusedError(
-            why,
-            rule=Rule.UNHEALTHY,
-            hint=f"fix it, or: upgrade skip {member.id}; or, {in_words([give_up(rollout)])}",
-        )
+        skip = run(Act.SKIP, node=member.id).only(If.TRUSTED)
+        raise Refusal(why, Rule.UNHEALTHY, give_up(rollout), fix("fix {nodes}", member.id), skip)
     if paused_by in bystanders:
         rollout = excuse(rollout, bystanders)  # the operator has chosen to upgrade them
     failed = failed_preparations(snapshot, rollout)
@@ -621,10 +591,9 @@ def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
         if is_aborted:
             raise _already_aborted(rollout)
         returns = (turn is not None and turn.abandoned) or node in rollout.failed
-        raise RefusedError(
-            f"{node} returns without the upgrade" if returns else f"no step has failed on {node}",
-            rule=Rule.NOTHING_TO_RETRY,
-            hint="peerupgrade upgrade status shows the state of each node",
+        message = (
+            f"{node} returns without the upgrade" if returns else f"no step has failed on {node}"
         )
+        raise Refusal(message, Rule.NOTHING_TO_RETRY, _SEE_NODES)
     again = replace(turn, attempt=progress.attempt + 1)
     return replace_turn(lift_pause_of(rollout, node), again)

@@ -25,16 +25,16 @@ from msgspec.structs import replace
 
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
 from peerupgrade.core.model import levels
-from peerupgrade.core.model.good_release import good_release, is_given_up, is_too_late
+from peerupgrade.core.model.good_release import good_release, is_build_of, is_given_up, is_too_late
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.record import ClusterRecord, has_formed
-from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.rollout import EndedRollout, Rollout
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import in_words
+from peerupgrade.core.model.ways import ASK_WHY, Act, Way, Ways, fix, install, look, run, wait
 from peerupgrade.core.raising.downgrade import (
     Obstacle,
     RequestDowngrade,
@@ -54,9 +54,17 @@ from peerupgrade.core.rollout.changes import (
     with_rollout,
 )
 from peerupgrade.core.rollout.members import are_all_left_alone, pending_members, takes_part
-from peerupgrade.core.rollout.rollback import needs_repair, reopened_rollback, roll_back_all
+from peerupgrade.core.rollout.rollback import (
+    needs_repair,
+    reopened_rollback,
+    roll_back_all,
+    rollback_target,
+)
 from peerupgrade.core.rollout.turns import turn_progress
 from peerupgrade.errors import RefusedError
+
+SEE_VERSIONS = look("peerupgrade members lists the installed versions")
+_ITS_END = wait("wait until the rollout has ended")
 
 
 class StartDowngrade(Struct, frozen=True):
@@ -121,11 +129,14 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     else:
         return None
     good = good_release(record, back)
-    if is_too_late(record, back) or good != command.version or not good.satisfies(command.version):
+    if is_too_late(record, back) or not is_build_of(good, command.version):
         return None
     if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
         return _interrupted(snapshot, rollout) if command.now else None  # mutant: R40 repeated
-    strategy = dataclasses.replace(back.strategy, **changes_of(command.strategy))
+    changes = changes_of(command.strategy)
+    if "budget" in changes:
+        changes = {"budget_percent": 0, **changes}
+    strategy = dataclasses.replace(back.strategy, **changes)
     require_level(snapshot, *strategy.needs_level())
     return leave_out(snapshot, replace(back, strategy=strategy), command.skip)
 
@@ -189,32 +200,76 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
     That includes whatever forbids lowering the acting version to it. The list is empty if the
     rollout may start.
     """
-    record, version = snapshot.record, command.version
-    if record is None or record.acting is None or not snapshot.verified:
+    version = command.version
+    if not is_formed(snapshot) or not snapshot.verified:
         return obstacles(snapshot, version)
+    record = snapshot.record
     if record.downgrade is None and as_rollback(snapshot, command) is not None:
         return []
     if record.rollout is not None:
-        remedy = in_words(ways_to_end(record.rollout))
-        return [Obstacle(Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedy)]
+        return [_in_the_way(snapshot, record.rollout, command)]
     hindrances = requested_obstacles(record)
     if not hindrances and version < record.acting:
         hindrances = obstacles(snapshot, version)
     try:
         require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
     except RefusedError as refusal:
-        hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.hint))
+        hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, (fix(refusal.hint),)))
     newer = [member for member in snapshot.members.values() if member.installed > version]
     if are_all_left_alone(newer):
-        remedy = "roll back with the platform that runs their containers"
+        names = [member.id for member in newer]
+        way = install(
+            version, *names, words="roll back with the platform that runs their containers"
+        )
         if version < record.acting:
-            remedy = f"run `peerupgrade downgrade start {version}`, and then {remedy}"
-        evidence = ephemeral_text([member.id for member in newer])
-        hindrances.append(Obstacle(Rule.EPHEMERAL, evidence, remedy))
+            way = fix(f"run `peerupgrade downgrade start {version}`").before(way)
+        hindrances.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"
         if newer:
             evidence = f"every node with a newer version than {version} is skipped"
-        remedy = "peerupgrade members lists the installed versions"
-        hindrances.append(Obstacle(Rule.NOTHING_TO_DO, evidence, remedy))
+        hindrances.append(Obstacle(Rule.NOTHING_TO_DO, evidence, (SEE_VERSIONS,)))
     return hindrances
+
+
+def _in_the_way(snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngrade) -> Obstacle:
+    """Return the obstacle of a rollout whose rollback is not what the command asks for."""
+    version, good = command.version, rollback_target(snapshot)
+    evidence, again = in_progress(rollout), run(Act.ROLLBACK, version)
+    ways: Ways = (after_abort(rollout, again),)
+    if repeated_rollout(snapshot, command) is not None:
+        evidence = f"the rollback to {version} has begun already"
+        ways = (ASK_WHY,) if rollout.pause else (wait("wait for its end, or add --wait"), ASK_WHY)
+    elif rollout.kind.can_be_rolled_back and good is not None and good >= snapshot.record.acting:
+        evidence += f", and the last good release is {good}"
+        if rollout.phase is not RolloutPhase.ROLLING_BACK:
+            back = run(Act.ROLLBACK, good)
+            ways = (back.before(_ITS_END, again) if version < good else back,)
+        elif version > good:
+            ways = ways_to_end(rollout)
+    return Obstacle(Rule.ROLLOUT_UNDER_WAY, evidence, ways)
+
+
+def after_abort(rollout: Rollout, way: Way) -> Way:
+    """Return the way to end a rollout, followed by a command that it stands in the way of."""
+    if rollout.phase.goes_forward:
+        return run(Act.ABORT).before(_ITS_END, way)
+    return _ITS_END.before(way)
+
+
+def repeated_rollout(
+    snapshot: FormedSnapshot, command: StartDowngrade
+) -> Rollout | EndedRollout | None:
+    """Return the current or last rollout if it does, or has done, what the command asks for."""
+    record = snapshot.record
+    last = record.rollout or record.rollout_end
+    if last is None or last.phase is RolloutPhase.ABORTED:
+        return None
+    goal = last.version
+    if last.phase is RolloutPhase.ROLLING_BACK:
+        goal = good_release(record, last)
+    elif last.kind is not RolloutKind.DOWNGRADE:
+        return None
+    left_out = map(snapshot.members.get, set(last.skipped).difference(command.skip))
+    is_whole = not any(member and member.installed > goal for member in left_out)
+    return last if is_whole and is_build_of(goal, command.version) else None

@@ -21,6 +21,7 @@ from peerupgrade.core.model.member import JobRun, JobState, ProcessReport
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.commands import AbortRollout
+from peerupgrade.core.rollout.downgrade import StartDowngrade
 from tests.cli.test_older_agents import busy
 from tests.cli.test_rollout import FAILED, ROLLOUT, TURN, knows
 from tests.support.values import replace
@@ -302,15 +303,22 @@ def test_it_says_first_that_somebody_is_needed(open_page, node, url):
     ]
 
 
-def test_roll_back_is_one_step_away(open_page, node, url):
+@pytest.mark.parametrize("scope", [Scope.ADMIN, Scope.OPERATE])
+def test_roll_back_is_one_step_away(open_page, node, scope):
     knows(node)
-    page = open_page(f"{url}/ui#token=secret")
-    page.click("button:has-text('Roll back')")
-    page.fill("[name=by]", "ann")
-    page.fill("[name=reason]", "broken")
-    page.keyboard.press("Enter")
-    page.wait_for_selector("#done >> text=done")
-    assert node.asked == [AbortRollout("ann", "broken", rollback=True)]
+    with serving(node, others=[Token(b"own", scope, "ann")]) as (url, _):
+        page = open_page(f"{url}/ui#token=own")
+        page.click("button:has-text('Roll back')")
+        page.fill("[name=by]", "ann")
+        page.fill("[name=reason]", "broken")
+        page.keyboard.press("Enter")
+        page.wait_for_selector("#done >> text=done")
+        page.context.close()
+    (asked,) = node.asked
+    if scope is Scope.ADMIN:
+        assert (type(asked), str(asked.version)) == (StartDowngrade, "1.0")
+    else:
+        assert asked == AbortRollout(asked.by, "broken", rollback=True)
 
 
 def test_without_scripts_there_is_a_plain_status(open_page, url):

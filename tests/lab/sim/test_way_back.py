@@ -2,12 +2,23 @@
 
 import pytest
 
-from peerupgrade.core.messages.requests import SetFreezes
-from peerupgrade.core.model.holds import Freeze
-from peerupgrade.core.rollout.commands import AbortRollout, ResumeRollout
+from peerupgrade.core.messages.inputs import InstalledChanged
+from peerupgrade.core.messages.requests import SetFreezes, SetRollout
+from peerupgrade.core.model.holds import Freeze, Hold
+from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.ways import Refusal
+from peerupgrade.core.raising.downgrade import AGAIN_AFTERWARDS
+from peerupgrade.core.rollout.commands import (
+    AbortRollout,
+    ResumeRollout,
+    StartRollout,
+    StartTask,
+)
 from peerupgrade.core.rollout.downgrade import StartDowngrade
+from peerupgrade.core.rollout.offers import carry_out, command_of
 from tests.lab.sim.rollouts import Rollouts, comes
 from tests.lab.sim.scene import V
+from tests.support.values import replace
 
 
 def at_two(**config):
@@ -85,3 +96,37 @@ def test_the_cluster_returns_to_the_newer_version_if_a_program_refuses_the_older
     scene.run(3.0)
     assert [scene.operates(name) for name in "abc"] == ["2.0"] * 3
     assert (scene.record.is_settled, scene.awaited()) == (True, [])
+
+
+def stuck_in(situation):
+    """Return a cluster that has come from 1.0 to 2.0, and in which something else is under way."""
+    scene = Rollouts(restarts=True)
+    paused = replace(scene.rollout, pause=Hold("ann", "looking", 1))
+    assert scene.ended()
+    if situation == "risen":  # the rollout has outlasted the rise of the acting version
+        scene.operate(SetRollout(scene.record.revision, paused, "paused", "ann", ""))
+    elif situation == "by hand":
+        scene.cluster.install("b", V("3.0"), V("1.0"))
+        scene.feed("b", InstalledChanged(V("3.0"), V("1.0")))
+    elif situation == "restart":
+        scene.steer(StartTask("restart", "ann", strategy=Strategy(canary=1)))
+    else:
+        scene.steer(StartRollout(V("3.0"), "ann", strategy=Strategy(canary=1)))
+    scene.run(10.0)
+    return scene
+
+
+@pytest.mark.parametrize("situation", ["risen", "restart", "rollout", "by hand"])
+def test_the_first_way_on_from_a_refusal_leads_to_the_version(situation):
+    scene, asked = stuck_in(situation), StartDowngrade(V("1.0"), "ann")
+    with pytest.raises(Refusal) as refused:
+        carry_out(scene.snapshot, asked)
+    first = refused.value.ways[0]
+    for way in first, *first.then:
+        if command := command_of(way, scene.record.scheme, "ann"):
+            scene.steer(command)
+        else:
+            scene.run(40.0)
+        if way == AGAIN_AFTERWARDS:
+            scene.steer(asked)
+    assert scene.ended(version="1.0")
