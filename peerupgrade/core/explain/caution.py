@@ -75,7 +75,7 @@ def with_caution(
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
     release, doubt = _bad_release(snapshot)
     for found in blockers:
-        kept = tuple(way for way in found.ways if not _takes_last(way, snapshot, liveness))
+        kept = tuple(way for way in found.ways if not _does_harm(way, snapshot, liveness))
         blocker = replace(found, ways=kept or (_WAIT,))  # mutant: R80 last
         if doubt and any(_spreads(way, release) for way in found.ways):
             blocker = _going_back(
@@ -123,6 +123,17 @@ def _going_back(blocker: Blocker, release: Version | None, doubt: str, was_first
     if was_first:
         blocker, kept = blocker.noting(doubt, doubt), (ROLL_BACK, ROLL_OUT_FIX, *kept)
     return replace(blocker, ways=(*kept, *risky))
+
+
+def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
+    record, is_dead = snapshot.record, not all(map(liveness.is_alive, way.nodes))
+    # A lower acting version needs every member's answer, so a skip would only stall the rollback.
+    is_lowering = record.rollout is not None and (
+        record.rollout.lowers_later or record.downgraded_from
+    )
+    return bool(way.act == Act.SKIP and is_dead and is_lowering) or _takes_last(
+        way, snapshot, liveness
+    )
 
 
 def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:

@@ -29,9 +29,9 @@ from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
 from peerupgrade.core.model.ways import (
     ASK_WHY,
     NO_ACTION,
+    SEE_OTHERS,
     Act,
     If,
-    look,
     wait,
 )
 from peerupgrade.core.raising.blockers import all_blockers
@@ -241,17 +241,14 @@ def with_consistent_advice(
     blockers: Collection[Blocker], *, is_degraded: bool = False
 ) -> list[Blocker]:
     """Return the blockers without "no action needed", if any needs an operator or clients suffer."""
-    can_wait = all(
-        blocker.ways[0].act == Act.WAIT and not blocker.is_urgent for blocker in blockers
-    )
+    can_wait = all(one.ways[0].act == Act.WAIT and not one.is_urgent for one in blockers)
     if can_wait and not is_degraded:
         return list(blockers)
-    see = wait() if can_wait else look("see the other reasons")
     shown = []
     for blocker in blockers:
         first, *others = blocker.ways
-        if blocker.code is under_way.code and not (can_wait and first != NO_ACTION):
-            first = see
-        ways = (wait() if first == NO_ACTION else first, *(way for way in others if way != ASK_WHY))
-        shown.append(replace(blocker, ways=ways))
+        if first == ASK_WHY or (blocker.code is under_way.code and not can_wait):
+            first = SEE_OTHERS
+        first = wait() if first == NO_ACTION else first  # mutant: R81 no action
+        shown.append(replace(blocker, ways=(first, *others)))
     return shown

@@ -147,6 +147,7 @@ def exclude(*nodes: str) -> Way:
 
 NO_ACTION = wait("no action needed")
 ASK_WHY = look("peerupgrade why shows what the cluster waits for")
+SEE_OTHERS = look("see the other reasons")
 ROLL_BACK = run(Act.ROLLBACK).to("go back")  # its version is added when it is offered
 ROLL_OUT_FIX = run(Act.ROLL_OUT, A_WORKING_RELEASE).to("roll out a release that works")
 DEPLOY_FIX = install(A_WORKING_RELEASE, words="deploy a working release everywhere")

@@ -97,7 +97,7 @@ def ways_to_end(rollout: Rollout) -> Ways:
         ends = () if rollout.rollback else (_ABORT.to("end it"), ROLL_BACK)
         return ASK_WHY, *ends
     if rollout.phase is RolloutPhase.ROLLING_BACK:
-        return wait("wait until every node has the last good release"), ASK_WHY
+        return (wait("wait until every node has the last good release"),)
     return NO_ACTION, _ABORT.to("stop it")
 
 

@@ -120,8 +120,11 @@ class Offers:
             return way
         try:
             commands.apply_command(snapshot, command)
+        except Refusal as refused:  # a rollback may be open once the rollout was aborted
+            detours = (other for other in refused.ways if other.act == Act.ABORT and other.then)
+            return next(detours, None) if way.act == Act.ROLLBACK else None  # mutant: R79
         except PeerUpgradeError:
-            return None  # mutant: R79
+            return None
         return way
 
 

@@ -72,6 +72,7 @@ MUTANTS = [
     Mutant("R64 slow", "a rollback restarts a node while the last is starting", "0"),
     Mutant("R70 rollout", "a rollout misses the node that is rebooting at its end", "False"),
     Mutant("R40 good", "a rollback brings back whatever a node had before", "had"),
+    Mutant("R40 repeated", "a repeated rollback undoes a pause or a skip", "back"),
     Mutant("R43 pause", "a restart after a failed takeover leaves the service down", "False"),
     Mutant("R46 ends", "the hold of an abort outlasts the next release", "record"),
     Mutant("R46 later", "the version rises to an aborted release", "record.hold"),

@@ -25,7 +25,7 @@ from peerupgrade.core.model.service import (
     is_drained,
     is_unhealthy,
 )
-from peerupgrade.core.model.ways import NO_ACTION, Act, If, Refusal, Way
+from peerupgrade.core.model.ways import NO_ACTION, Act, Refusal, Way
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
@@ -100,7 +100,7 @@ class Following:
     def __init__(self, world: World, rng: Random, coverage: Coverage) -> None:
         self.world, self._rng, self._coverage = world, rng, coverage
         self.pairs: set[tuple[str, str, str]] = set()
-        self._operator = Operator(world)
+        self._operator = Operator(world, is_patient=True)
         self._blamed = ""  # the advice that is responsible for what happens now
         self._condemned: set[int] = set()  # the releases that were known to be bad at that time
         self._calm_since_s: dict[str, float] = {}
@@ -118,9 +118,9 @@ class Following:
         for machine in world.machines.values():
             world.feed(machine, SetAway(False))
         dead = [machine for machine in world.machines.values() if machine.node is None]
+        world.narrate("the operator arrives")
         if dead and len(world.machines) > 1 and rng.random() < 0.5:
-            operator.gone.add(rng.choice(dead))
-        world.narrate(f"the operator arrives; gone for good: {[one.name for one in operator.gone]}")
+            world.narrate(f"{world.machines.pop(rng.choice(dead).name).name} is gone for good")
         self._coverage.note("S65")
         refusal = self._try_a_command() if rng.random() < 0.5 else None
         if refusal is None and rng.random() < 0.1:
@@ -129,9 +129,7 @@ class Following:
             world.run_for(rng.uniform(1.0, 20.0))
         report = operator.why()
         ways = [(one, way) for one in refusal or operator.advice(report) for way in one.ways]
-        if possible := [
-            pair for pair in ways if operator.can(pair[1]) and pair[1].condition != If.LASTS
-        ]:
+        if possible := [pair for pair in ways if operator.can(pair[1])]:
             self._follow(report, *rng.choice(possible))
         end_s, well_s = world.agenda.now_s + _PATIENCE_S, 0.0
         while well_s < _WELL_S:
@@ -139,6 +137,7 @@ class Following:
             report = operator.why()
             headline = operator.headline(report)
             self._check_calm(report, headline)
+            operator.is_patient = world.agenda.now_s < end_s - _PATIENCE_S / 2
             has_acted = self._follow_first(report)
             well_s = 0.0 if has_acted or not self._is_over(report) else well_s + _LOOK_S
             if world.agenda.now_s > end_s:

@@ -8,7 +8,8 @@ works. That decides whether a way's condition holds, and whether an act is possi
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
+from itertools import pairwise, takewhile
 
 from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.api.concerns import shown_headline
@@ -23,9 +24,19 @@ from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Done, Resolved
 from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.snapshot import Snapshot
-from peerupgrade.core.model.ways import A_WORKING_RELEASE, Act, If, Way, Ways, start
+from peerupgrade.core.model.ways import (
+    A_WORKING_RELEASE,
+    ASK_WHY,
+    SEE_OTHERS,
+    Act,
+    If,
+    Way,
+    Ways,
+    start,
+)
 from peerupgrade.core.reasons.node_reasons import no_master, store_unreachable
 from peerupgrade.core.refusals import refusal_error, unverified_error
 from peerupgrade.core.rollout.commands import OperatorCommand, StartRollout
@@ -46,14 +57,19 @@ class Advice:
 
     source: str
     ways: Ways
+    is_planned: bool = False
 
 
 @dataclass(slots=True)
 class Operator:
-    """The operator of one simulated cluster. `gone` has the machines that are broken for good."""
+    """The operator of one simulated cluster.
+
+    Attributes:
+        is_patient: Whether they sit out a wait that was planned, such as for a window.
+    """
 
     world: World
-    gone: set[Machine] = field(default_factory=set)
+    is_patient: bool = False
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -91,19 +107,31 @@ class Operator:
         refusals = [
             Advice(one.source, offers.of(one.ways)) for one in errors if self.world.store.up
         ]
-        return [*refusals, *(Advice(one.code, one.ways) for one in blockers)]
+        return [
+            *refusals,
+            *(
+                Advice(one.code, one.ways, not (one.is_urgent or one.in_progress))
+                for one in blockers
+            ),
+        ]
 
     def first_way(self, advice: Advice) -> Way | None:
-        """Return the best way that is possible, without losing patience."""
-        ways = (way for way in advice.ways if way.condition != If.LASTS)
-        return next(filter(self.can, ways), None)
+        """Return the best way that is possible; None if the advice only refers to other advice."""
+        for way in takewhile(lambda way: way not in (ASK_WHY, SEE_OTHERS), advice.ways):
+            is_too_long = way.act == Act.WAIT and advice.is_planned and not self.is_patient
+            if self.can(way) and not is_too_long:
+                return way
+        return None
 
     def can(self, way: Way) -> bool:
-        """True if the condition of a way holds, and it is more than a look, and possible."""
+        """True if the condition of a way holds, and it is more than a look, and possible.
+
+        "If it lasts" never holds, because the screen must change by itself then.
+        """
         world, machines = self.world, self._machines(way)
         if way.condition in (If.GONE, If.STOPPED, If.REPLACED):
             return any(map(self._is_gone, way.nodes))
-        if way.condition == If.TRUSTED and not self._trusts_newest():
+        if way.condition == If.LASTS or (way.condition == If.TRUSTED and not self._trusts_newest()):
             return False
         if way.act == Act.START and not way.nodes:
             return any(machine.node is None for machine in machines)
@@ -121,12 +149,12 @@ class Operator:
         if way.act == Act.INSTALL and not way.nodes:
             names = self.world.store.state.members or names
         found = (self.world.machines.get(name) for name in names)
-        return [one for one in found if one is not None and one not in self.gone]
+        return [one for one in found if one is not None]
 
     def _is_gone(self, name: str) -> bool:
         """True if a member's machine, or the disk with its identity, is lost."""
         member, machine = self.world.store.state.members.get(name), self.world.machines.get(name)
-        if machine is None or machine in self.gone or member is None:
+        if machine is None or member is None:
             return True
         membership = machine.node.membership if machine.node is not None else None
         if membership is None or membership.persisted_state.token == member.token:
@@ -169,15 +197,25 @@ class Operator:
             self._do(way)
         except (RefusedError, UnknownMemberError) as error:
             require(f"S64: {source} advises `{way.act}`, which is refused: {error.message}")
-        for following in way.then:
+        for before, following in pairwise((way, *way.then)):
+            if before.act == Act.WAIT and not self._awaits_end():
+                return
             if following.act == Act.RESUME:  # a person sees to it that the repair has worked
                 self.world.run_for(_REPAIR_S)
             if following.act != Act.RESUME or self._pause() == pause:
                 self.follow(source, following)
 
-    def _pause(self) -> Hold | None:
+    def _rollout(self) -> Rollout | None:
         record = self.world.store.state.record
-        return record.rollout.pause if record is not None and record.rollout else None
+        return record.rollout if record is not None else None
+
+    def _pause(self) -> Hold | None:
+        return rollout.pause if (rollout := self._rollout()) else None
+
+    def _awaits_end(self) -> bool:
+        """Wait a while, and return whether the rollout has ended, or else needs more advice."""
+        self.world.run_for(_REPAIR_S)
+        return self._rollout() is None
 
     def order(self, command: OperatorCommand) -> None:
         """Give a command, and raise its refusal."""
