@@ -25,6 +25,7 @@ from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombsto
 from peerupgrade.core.model.record import ClusterRecord, CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import exclude, install
 from peerupgrade.core.reasons import member_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.errors import FrameFault, UnknownMemberError
@@ -94,8 +95,7 @@ OLDER = Blocker(
     "n2",
     NOW_MS - 2 * HOUR_MS,
     "n2 has 1.0 installed, the newest is 2.0",
-    "install 2.0 on n2",
-    may_be_gone=True,
+    (install("2.0", "n2"), exclude("n2")),
 )
 GOSSIP = GossipView(
     "n1",

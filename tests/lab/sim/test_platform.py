@@ -5,12 +5,18 @@ from random import Random
 
 import pytest
 
+from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.inputs import Stop
+from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
-from peerupgrade.lab.sim.remedies import current_blockers
 from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
+
+
+def current_blockers(world):
+    state = Operator(world).state()
+    return find_blockers(state, state.now_ms)
 
 
 class Platform:
