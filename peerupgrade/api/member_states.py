@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from peerupgrade.core.liveness.conditions import MemberCondition
+
 
 class MemberState(StrEnum):
-    """The values of `Member.state`, which combines a member's `Service` with its liveness.
+    """The values of `Member.state`, each of which stands for some of the `MemberCondition`s.
 
     The field itself is text, because a newer node may answer with a state that is not listed here.
     """
@@ -18,6 +20,22 @@ class MemberState(StrEnum):
     UNHEALTHY = "unhealthy"
     DRAINED = "drained"
     SERVING = "serving"
+
+
+_STATES = {
+    MemberCondition.DOWN: MemberState.FAILED,
+    MemberCondition.SUSPECTED: MemberState.SUSPECTED,
+    MemberCondition.AWAY: MemberState.AWAY,
+    MemberCondition.STANDBY: MemberState.STANDBY,
+    MemberCondition.UNHEALTHY: MemberState.UNHEALTHY,
+    MemberCondition.DRAINED: MemberState.DRAINED,
+    MemberCondition.FAILING: MemberState.UNHEALTHY,
+}
+
+
+def state_of(condition: MemberCondition) -> str:
+    """Return the state of a member in responses."""
+    return _STATES.get(condition, MemberState.SERVING).value
 
 
 def shown_state(state: str) -> str:

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from peerupgrade.adapters import ports
-from peerupgrade.api.member_states import MemberState
+from peerupgrade.api.member_states import MemberState, state_of
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs import conversion, members, status, upgrade
@@ -31,14 +31,14 @@ from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.explain.rollout_timeline import RolloutTimeline, with_shown_steps
 from peerupgrade.core.gossip.view import GossipView, Sighting
-from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.messages.packets import Condition, Heartbeat
-from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
-from peerupgrade.core.model.rollout import EndedRollout, TurnStep
+from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind
-from peerupgrade.core.model.service import Service, failure_text, is_drained, program_service
+from peerupgrade.core.model.service import failure_text, is_drained, is_draining
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.capacity import PlannedNode
@@ -54,10 +54,6 @@ from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.core.rollout.timing import running_bake
 
 _GOSSIP_STATES = {Condition.SUSPECT: "suspected"}  # all others have the same name as in the core
-_MISSING_STATES = {
-    Verdict.SUSPECTED: MemberState.SUSPECTED.value,
-    Verdict.DOWN: MemberState.FAILED.value,
-}
 
 
 def freshness(report: ClusterReport) -> dict[str, Any]:
@@ -324,6 +320,8 @@ def member_response(
     response = _member(name, known)
     if seen is not None and _is_newer(seen.heartbeat, known, live=report.live):
         response = replace(response, source="gossip", **_announced(seen.heartbeat))
+        if seen.heartbeat.condition is Condition.LEFT:  # whatever it has announced last
+            response = replace(response, membership=MembershipState.AWAY.value)
     response = replace(
         response,
         registered=None if snapshot is None else known is not None,
@@ -331,13 +329,24 @@ def member_response(
         master=record is not None and name == record.master,
         **asdict(_reachability(seen, gossips=gossip is not None)),
     )
-    if known is not None and (missing := _MISSING_STATES.get(report.liveness.of(name))):
-        since_ms = last_heard_ms(known, gossip, report.now_ms)
-        return replace(response, state=missing, state_since_ms=since_ms)
-    if known is None and gossip is not None and response.gossip_state in _MISSING_STATES.values():
+    if known is None:
+        if gossip is None or response.gossip_state not in ("suspected", "failed"):
+            return replace(response, state=response.membership)
         since_ms = gossip.unreachable_since_ms(name, report.now_ms)
         return replace(response, state=response.gossip_state, state_since_ms=since_ms)
-    return _with_state(response, program_service(known) if known else None)
+    if response.membership != known.membership:
+        known = replace(known, membership=MembershipState(response.membership))
+    condition, since_ms = _condition(known, report), known.changed_at_ms
+    if condition.is_missing:
+        since_ms = last_heard_ms(known, gossip, report.now_ms) or known.lease_until_ms
+    elif condition is MemberCondition.UNHEALTHY:
+        since_ms = known.health_since_ms or since_ms
+    return replace(response, state=state_of(condition), state_since_ms=since_ms)
+
+
+def _condition(member: Member, report: ClusterReport) -> MemberCondition:
+    assert report.snapshot is not None
+    return condition_of(report.snapshot.record, member, report.liveness, report.snapshot.now_ms)
 
 
 def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
@@ -364,7 +373,7 @@ def _member(name: str, member: Member | None) -> members.Member:
         operating_revision=member.operating_revision,
         callback_failure="" if member.awaits_contraction else member.failure,
         health=_health(member),
-        drained=is_drained(member) and not _is_draining(member),
+        drained=is_drained(member) and not is_draining(member),
         policy="serve" if member.ephemeral else "suspend" if member.lease_ms else "freeze",
         lease_until_ms=member.lease_until_ms,
         release=member.release,
@@ -375,28 +384,6 @@ def _member(name: str, member: Member | None) -> members.Member:
         joined_at_ms=member.joined_at_ms,
         changed_at_ms=member.changed_at_ms,
     )
-
-
-def _is_draining(member: Member) -> bool:
-    """True while a member is at the drain step of its upgrade, which takes it out of service.
-
-    The member still serves until that step is complete, even if the step fails.
-    """
-    return member.turn_progress is not None and member.turn_progress.step is TurnStep.DRAIN
-
-
-def _with_state(member: members.Member, program: Service | None) -> members.Member:
-    """Return a member that is not missing with its worst known state, and the time it began.
-
-    `program` is the condition of the member's program, or None if the store does not know the
-    member.
-    """
-    state, since_ms = member.membership, member.changed_at_ms
-    if state == MemberState.SERVING and member.health is not None and program is Service.UNHEALTHY:
-        state, since_ms = MemberState.UNHEALTHY.value, member.health.since_ms or since_ms
-    elif state == MemberState.SERVING and member.drained:
-        state = MemberState.DRAINED.value
-    return replace(member, state=state, state_since_ms=since_ms)
 
 
 def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Topology:
@@ -529,7 +516,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
     return upgrade.Upgrade(
         **freshness(report),
         acting=_text(record.acting if record is not None else None),
-        rollout=_rollout(view, report.liveness, gossip) if view is not None else None,
+        rollout=_rollout(view, report, gossip) if view is not None else None,
         last_rollout=_ended(record.rollout_end if record is not None else None),
         last_task=_ended(record.task_end if record is not None else None),
         rollback_to=_text(rollback_target(snapshot) if snapshot and is_formed(snapshot) else None),
@@ -565,26 +552,28 @@ def _warnings(snapshot: Snapshot | None, view: RolloutView | None) -> tuple[str,
     return tuple(monitoring_warnings(snapshot, pending, view.rollout.strategy, version))
 
 
-def _rollout(view: RolloutView, liveness: Liveness, gossip: GossipView | None) -> upgrade.Rollout:
+def _rollout(
+    view: RolloutView, report: ClusterReport, gossip: GossipView | None
+) -> upgrade.Rollout:
     return upgrade.Rollout.of(
         view.rollout,
         strategy=options_of(view.rollout.strategy),
         done=view.done,
         total=len(view.members),
         remaining_s=view.remaining_s,
-        members=(_rollout_member(part, liveness, gossip) for part in view.members),
+        members=(_rollout_member(part, report, gossip) for part in view.members),
     )
 
 
 def _rollout_member(
-    part: MemberProgress, liveness: Liveness, gossip: GossipView | None
+    part: MemberProgress, report: ClusterReport, gossip: GossipView | None
 ) -> upgrade.RolloutMember:
     member, work = part.member, part.turn_progress
     is_watched = member.check_in_ms or gossip is not None
     return upgrade.RolloutMember.of(
         member,
         name=member.id,
-        reachable=member.id not in liveness.unreachable if is_watched else None,
+        reachable=not _condition(member, report).is_missing if is_watched else None,
         state=part.state,
         step=work.step if work else None,
         step_state=work.state if work else None,
@@ -646,6 +635,7 @@ def _planned_node(turn: PlannedNode) -> upgrade.PlannedNode:
     return upgrade.PlannedNode.of(
         turn.member,
         name=turn.member.id,
+        state=state_of(turn.condition),
         reachable=turn.is_reachable,
         master=turn.is_master,
         resigns=turn.hands_over,

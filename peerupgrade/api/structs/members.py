@@ -35,8 +35,8 @@ class Member(Reachability, frozen=True, kw_only=True):
     Attributes:
         registered: Whether the store lists it as a member.
         source: Where the versions come from: `store` or `gossip`.
-        state: The worst known state: `failed`, `suspected`, `standby`, `away`, `unhealthy` or
-            `drained`; otherwise `serving`.
+        state: The worst known state: `failed`, `suspected`, `standby`, `away`, `unhealthy` (also
+            if most of its requests fail) or `drained`; otherwise `serving`.
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
             being upgraded).
         operating: The version that it behaves as.

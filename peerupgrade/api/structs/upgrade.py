@@ -225,6 +225,7 @@ class PlannedNode(Response, frozen=True, kw_only=True):
     """A node in the plan of an upgrade.
 
     Attributes:
+        state: The same as in the list of members; empty in the answer of an older node.
         membership: `serving`, `standby` (it may not serve yet) or `away` (it was stopped or is
             being upgraded).
         reachable: False if its membership has expired, or it is down or suspected to be.
@@ -235,6 +236,7 @@ class PlannedNode(Response, frozen=True, kw_only=True):
     name: str = ""
     installed: str = ""
     zone: str = ""
+    state: str = ""
     membership: str = ""
     reachable: bool | None = None
     master: bool = False

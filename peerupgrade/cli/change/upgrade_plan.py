@@ -11,6 +11,7 @@ from cyclopts.validators import Number
 from msgspec.json import decode, encode
 from msgspec.structs import replace
 
+from peerupgrade.api.member_states import MemberState, shown_state
 from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
 from peerupgrade.api.structs.strategy import strategy_of
@@ -130,17 +131,18 @@ def _print_order(plan: UpgradePlan) -> None:
     if not rows:
         return
     first_names = {node.name for node in plan.order[:_FIRST_NODES]}
+    first_names |= {node.name for _, node in rows if _state(node) != MemberState.SERVING}
     rows, hidden = split_rows(rows, lambda row: row[1].name in first_names or any(_notes(row[1])))
     print()
     print_table(
-        ("BATCH", "NODE", "INSTALLED", "ZONE", "MEMBERSHIP", "START", "NOTE"),
+        ("BATCH", "NODE", "INSTALLED", "ZONE", "STATE", "START", "NOTE"),
         (
             (
                 batch,
                 node.name,
                 node.installed,
                 node.zone,
-                node.membership,
+                _state(node),
                 starts.get(node.name, ""),
                 ", ".join(filter(None, (notes.get(node.name), *_notes(node)))),
             )
@@ -228,9 +230,12 @@ def _duration_text(plan: UpgradePlan) -> str:
     return f"{about}; a node upgrade took {span(plan.turn_s)} in the last rollout"
 
 
+def _state(node: PlannedNode) -> str:
+    of_older_node = MemberState.FAILED if node.reachable is False else node.membership
+    return shown_state(node.state or of_older_node)
+
+
 def _notes(node: PlannedNode) -> Iterator[str]:
-    if node.reachable is False:
-        yield "unreachable"
     if node.slot_by:
         yield f"{author_text(node.slot_by)} may take it down"
     if node.master:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
@@ -17,12 +18,11 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import (
-    Service,
     has_failed_verify,
+    has_operated,
     is_drained,
     is_unconfirmed,
     serves_nobody,
-    service_of,
 )
 from peerupgrade.core.model.snapshot import (
     FormedSnapshot,
@@ -50,11 +50,11 @@ from peerupgrade.core.rollout.members import (
     failed_after_upgrade,
     is_last,
     members_not_back,
+    names_in_doubt,
     names_in_maintenance,
     names_in_turn,
     nodes_left,
     pending_names,
-    unhealthy_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.order import next_candidate, should_hand_over
@@ -148,7 +148,7 @@ def _in_maintenance(snapshot: RolloutSnapshot, now_ms: int) -> Iterator[Blocker]
     is_stalled = not rollout.turns and all(map(is_last, others))
     for name in sort_naturally(held):
         slot = snapshot.slots[name]
-        is_up = service_of(snapshot.record, snapshot.members[name]) is Service.SERVING
+        is_up = not condition_of(snapshot.record, snapshot.members[name]).counts_as_down
         if is_stalled and is_up and now_ms >= slot.at_ms + _SLOT_IDLE_MS:
             yield reasons.slot_not_returned(slot, is_member=True)
         else:
@@ -251,9 +251,8 @@ def _waiting(
 def _down(snapshot: FormedSnapshot, record: ClusterRecord, liveness: Liveness) -> Iterator[Blocker]:
     missed = unconfirmed_members(snapshot).union(liveness.unreachable) & pending_names(snapshot)
     for member in groups.by_name(snapshot, missed):
-        service = service_of(record, member)
         # A member that is switching serves. If its switch fails or lasts, that is its reason.
-        is_down = not service.is_confirmed and service is not Service.SWITCHING
+        is_down = is_unconfirmed(record, member) and not has_operated(member)
         if is_down and not is_below_acting(record, member):
             yield reasons.member_down(member, "is down")
         elif member.id in liveness.unreachable:
@@ -272,13 +271,13 @@ def _unhealthy(
 ) -> Iterator[Blocker]:
     """Yield a blocker for each failing member, which says whether it was upgraded."""
     disturbed = blamed_members(snapshot)
-    for member in groups.by_name(snapshot, disturbed.keys() - unhealthy_names(snapshot)):
+    for member in groups.by_name(snapshot, disturbed.keys() - names_in_doubt(snapshot)):
         if member.id in upgraded_names(snapshot):
             why = f"{member.id} {rollout.result_text(member.installed)}, and {disturbed[member.id]}"
             yield reasons.disturbed_after(member, why, rollout)
         elif member.id in failed_bystanders(snapshot):
             yield reasons.unhealthy_beside(member, rollout, disturbed)
-    for member in groups.by_name(snapshot, unhealthy_names(snapshot)):
+    for member in groups.by_name(snapshot, names_in_doubt(snapshot)):
         if rollout.turn_of(member.id) is None:
             assert member.health is not None
             if member.id in upgraded_names(snapshot):
@@ -316,7 +315,7 @@ def _failing_after_upgrade(
 
     Resuming the rollout would not help while there are any.
     """
-    troubled = unhealthy_names(snapshot).union(liveness.unreachable, blamed_members(snapshot))
+    troubled = names_in_doubt(snapshot).union(liveness.unreachable, blamed_members(snapshot))
     if not rollout.phase.goes_forward or not troubled:
         return []
     return groups.by_name(snapshot, troubled & upgraded_names(snapshot))
@@ -354,7 +353,7 @@ def _no_slot(
     if len(down) >= budget and rollout.phase.is_careful:
         return
     known_down = {
-        name: service_of(record, snapshot.members[name]).value
+        name: condition_of(record, snapshot.members[name]).value
         for name in unconfirmed_members(snapshot)
     }
     known_down |= {slot.id: f"has a slot of {slot.holder}" for slot in snapshot.slots.values()}
@@ -377,7 +376,7 @@ def _no_slot(
         and not slot.rollout_id
         and not (name in snapshot.members and is_unconfirmed(record, snapshot.members[name]))
     ]
-    stopped = unhealthy_names(snapshot)
+    stopped = names_in_doubt(snapshot)
     overdue = [
         held for held in idle if now_ms >= held.at_ms + _SLOT_IDLE_MS and held.id not in stopped
     ]

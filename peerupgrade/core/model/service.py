@@ -1,75 +1,14 @@
-"""Whether a member serves its clients, and if not, why.
+"""What the store knows about whether a member serves its clients.
 
-Rollouts, decisions about the acting version and the status display all ask `service_of`, so they
-cannot disagree about a member. That function sees only what the store knows. A node that was killed
-still looks as it did, so callers also count the members that `core/liveness` finds unreachable.
+Several of these facts can hold at once. `core/liveness/conditions.py` makes one condition of them
+and of the verdict on the member's node, because a node that was killed still looks as it did here.
 """
 
 from __future__ import annotations
 
-from enum import Enum
-
-from peerupgrade.core.model.member import HealthState, Member, MembershipState
+from peerupgrade.core.model.member import HealthState, Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.rollout import TurnState
-
-
-class Service(Enum):
-    """Whether a member serves its clients, or else the first reason why it does not.
-
-    Each value completes a sentence that begins with the member's name.
-    """
-
-    AWAY = "is down"
-    STANDBY = "is on standby"
-    STARTING = "is starting"  # it was admitted, and does not operate yet
-    SWITCHING = "has not confirmed the acting version"  # it serves, and its switch is under way
-    UNHEALTHY = "is unhealthy"
-    UNPROVEN = "is not known to be healthy yet"
-    DRAINED = "is drained"
-    SERVING = "serves"
-
-    @property
-    def is_confirmed(self) -> bool:
-        """True if the node has reported that it behaves as the acting version.
-
-        Its program may still be unhealthy, or get no work.
-        """
-        match self:
-            case Service.AWAY | Service.STANDBY | Service.STARTING | Service.SWITCHING:
-                return False
-            case Service.UNHEALTHY | Service.UNPROVEN | Service.DRAINED | Service.SERVING:
-                return True
-
-
-def service_of(record: ClusterRecord, member: Member) -> Service:
-    """Return whether a member serves its clients, or else why it does not.
-
-    Unless the result is `SERVING`, the member counts against the limit on how many members may be
-    down at the same time.
-    """
-    if member.membership is not MembershipState.SERVING:
-        return Service.AWAY if member.membership is MembershipState.AWAY else Service.STANDBY
-    if member.operating_revision < record.raised_revision:
-        has_run = member.operating is not None or bool(member.failure)
-        return Service.SWITCHING if has_run else Service.STARTING
-    return program_service(member)
-
-
-def program_service(member: Member) -> Service:
-    """Return the condition of a member's program: serving, drained, unhealthy or not proven.
-
-    A drained program gets no work because of an upgrade. "Not proven" means that it is not yet
-    known to be healthy. Whether the member's node is up and has confirmed the acting version is not
-    considered.
-    """
-    match member.health.state if member.health is not None else HealthState.HEALTHY:
-        case HealthState.UNHEALTHY:
-            return Service.UNHEALTHY
-        case HealthState.UNKNOWN:
-            return Service.UNPROVEN
-        case HealthState.HEALTHY:
-            return Service.DRAINED if is_drained(member) else Service.SERVING
+from peerupgrade.core.model.rollout import TurnState, TurnStep
 
 
 def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
@@ -78,25 +17,19 @@ def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
     The store limits how many members may be down at once, and counts these members as down; see
     `is_down` in `_prelude.lua`.
     """
-    return not service_of(record, member).is_confirmed
+    is_in_service = member.membership is MembershipState.SERVING
+    return not is_in_service or member.operating_revision < record.raised_revision
 
 
-def is_impaired(record: ClusterRecord, member: Member) -> bool:
-    """True if a member has confirmed the acting version, but its program cannot be relied on.
-
-    Its health is then in doubt, or it is drained.
-    """
-    return service_of(record, member).is_confirmed and (is_in_doubt(member) or is_drained(member))
+def has_operated(member: Member) -> bool:
+    """True if the member is in service and past its start, so that it serves even unconfirmed."""
+    has_run = member.operating is not None or bool(member.failure)
+    return has_run and member.membership is MembershipState.SERVING
 
 
 def is_unhealthy(member: Member) -> bool:
     """True if the program is known to be unhealthy."""
-    return program_service(member) is Service.UNHEALTHY
-
-
-def may_be_unhealthy(member: Member) -> bool:
-    """True if the program is monitored, and is not known to be healthy."""
-    return program_service(member) in (Service.UNHEALTHY, Service.UNPROVEN)
+    return member.health is not None and member.health.state is HealthState.UNHEALTHY
 
 
 def is_in_doubt(member: Member) -> bool:
@@ -106,7 +39,7 @@ def is_in_doubt(member: Member) -> bool:
     time. A rollout must not move on meanwhile, but one failed probe changes nothing else.
     """
     # mutant: R64 doubt
-    return may_be_unhealthy(member) or (member.health is not None and bool(member.health.note))
+    return not is_healthy(member.health) or bool(member.health and member.health.note)
 
 
 def is_broken(member: Member) -> bool:
@@ -149,13 +82,18 @@ def holds_acting_version(member: Member) -> bool:
     That is so if the member's settings require a healthy program before a rise, and the program is
     not known to be healthy.
     """
-    return member.health is not None and member.health.required and may_be_unhealthy(member)
+    return member.health is not None and member.health.required and not is_healthy(member.health)
 
 
 def is_drained(member: Member) -> bool:
     """True if work was withdrawn from the member for an upgrade, and not yet given back."""
     # mutant: turn undraining
     return member.turn_progress is not None and member.turn_progress.state is not TurnState.ENDED
+
+
+def is_draining(member: Member) -> bool:
+    """True at the drain step. The member serves until that is complete, even if the step fails."""
+    return member.turn_progress is not None and member.turn_progress.step is TurnStep.DRAIN
 
 
 def runnable_jobs(member: Member) -> tuple[str, ...]:

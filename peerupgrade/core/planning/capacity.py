@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterable
 
 from msgspec import Struct
 
+from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import names_in_prose, sort_naturally
-from peerupgrade.core.model.service import Service, service_of
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.planning.forecast import After, Batch
 from peerupgrade.core.planning.request import PlanRequest
@@ -20,19 +20,26 @@ class PlannedNode(Struct, frozen=True):
     """One member in the plan of an upgrade.
 
     Attributes:
-        is_reachable: False if its lease has ended or it does not answer other nodes' pings.
         is_master: Whether it is master now.
         hands_over: Whether it passes the role of master to another node before it is taken down.
         slot_by: Who holds its slot; "" if nobody does.
-        serves: Whether it is reachable and in service, and most of its requests succeed.
     """
 
     member: Member
-    is_reachable: bool
+    condition: MemberCondition
     is_master: bool
     hands_over: bool
     slot_by: str
-    serves: bool
+
+    @property
+    def is_reachable(self) -> bool:
+        """False if the member is missing, although it has not said that it goes away."""
+        return not self.condition.is_missing or self.member.membership is MembershipState.AWAY
+
+    @property
+    def serves(self) -> bool:
+        """True if the member counts as capacity."""
+        return self.condition is MemberCondition.SERVING
 
 
 class Zone(Struct, frozen=True):
@@ -50,16 +57,12 @@ class Zone(Struct, frozen=True):
 def planned_nodes(snapshot: Snapshot, request: PlanRequest) -> list[PlannedNode]:
     """Describe every member that takes part in a planned rollout, in the order of its turns."""
     record, others = snapshot.record, len(snapshot.members) > 1
-    master, unreachable = record.master if record is not None else "", request.liveness.unreachable
-    nodes = []
+    master, nodes = record.master if record is not None else "", []
     for member in filter(takes_part, snapshot.members.values()):
-        away, slot = member.membership is MembershipState.AWAY, snapshot.slots.get(member.id)
-        is_lost = member.id in unreachable or member.has_lease_ended(snapshot.now_ms)
-        reachable = away or not is_lost
-        is_in_service = record is not None and service_of(record, member) is Service.SERVING
-        serves = is_in_service and reachable and not member.process.failed
-        is_master, owner = member.id == master, slot.by if slot else ""
-        nodes.append(PlannedNode(member, reachable, is_master, is_master and others, owner, serves))
+        condition = condition_of(record, member, request.liveness, snapshot.now_ms)
+        is_master, slot = member.id == master, snapshot.slots.get(member.id)
+        owner = slot.by if slot else ""
+        nodes.append(PlannedNode(member, condition, is_master, is_master and others, owner))
     return sorted(nodes, key=lambda node: turn_order(node.member, master, request.strategy))
 
 

@@ -108,7 +108,7 @@ def due_beginning(
 
 def unhealthy_programs(snapshot: Snapshot) -> frozenset[str]:
     """Return the members whose program has to be healthy, and is known not to be."""
-    return groups.names_where(snapshot, _is_unhealthy)
+    return groups.names_where(snapshot, _fails_required_health)
 
 
 def unready_members(snapshot: Snapshot) -> frozenset[str]:
@@ -183,7 +183,7 @@ def _has_lapsed(now_ms: int, member: Member) -> bool:
     return member.has_lease_ended(now_ms)
 
 
-def _is_unhealthy(member: Member) -> bool:
+def _fails_required_health(member: Member) -> bool:
     return holds_acting_version(member) and is_unhealthy(member)
 
 

@@ -63,7 +63,7 @@ def _down_without_turn(
         # The way back must not depend on programs that the rollout has never touched.
         return down | broken_by_rollout(snapshot)
     if not is_broken(member):  # or broken programs would wait for each other
-        down |= impaired_names(snapshot)  # mutant: health down
+        down |= impaired_names(snapshot) - unconfirmed_members(snapshot)  # mutant: health down
     return down - {member.id} if is_below_acting(record, member) else down
 
 

@@ -22,6 +22,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
@@ -29,7 +30,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import Service, is_in_doubt, is_unhealthy, service_of
+from peerupgrade.core.model.service import is_in_doubt, is_unhealthy
 from peerupgrade.core.model.snapshot import RolloutSnapshot, Snapshot, once_for_each
 from peerupgrade.core.raising.undisturbed import blamed_members, disturbed_members
 from peerupgrade.core.rollout.members import (
@@ -37,12 +38,12 @@ from peerupgrade.core.rollout.members import (
     has_rejected_release,
     has_yet_to_go_back,
     is_work_of,
+    names_in_doubt,
     names_in_maintenance,
     names_in_turn,
     pending_names,
     running_turns,
     takes_part,
-    unhealthy_names,
     upgraded_names,
 )
 from peerupgrade.core.rollout.preparation import may_lack_release
@@ -63,7 +64,7 @@ def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollou
     if rollout.kind is not RolloutKind.UPGRADE or not rollout.phase.goes_forward:
         return rollout
     if rollout.excused is None:
-        rollout = excuse(rollout, unhealthy_names(snapshot))
+        rollout = excuse(rollout, names_in_doubt(snapshot))
     if rollout.failing_before is not None:
         return rollout
     record = snapshot.record
@@ -203,4 +204,4 @@ def _serves_old(record: RolloutRecord, member: Member) -> bool:
     is_old = not member.installed.satisfies(record.rollout.version)
     # A release that was given up earlier must go, too, and does not show that the good one works.
     is_old &= not has_rejected_release(record, member)
-    return is_old and service_of(record, member) is Service.SERVING
+    return is_old and not condition_of(record, member).counts_as_down

@@ -21,7 +21,6 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.service import (
     is_broken,
     is_drained,
-    is_impaired,
     is_in_doubt,
     is_unconfirmed,
     is_unhealthy,
@@ -324,18 +323,18 @@ def target_version(record: FormedRecord, rollout: Rollout, member: Member) -> Ve
     return way_back(record, rollout, version_before(rollout, member) or member.installed)
 
 
-def unhealthy_names(snapshot: Snapshot) -> frozenset[str]:
+def names_in_doubt(snapshot: Snapshot) -> frozenset[str]:
     """Return members whose program's health is in doubt, unless an operator has skipped them."""
     return groups.names_where(snapshot, is_in_doubt) - _skipped_by_operator(snapshot)
 
 
 def impaired_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members whose program is unhealthy, not yet known to be healthy, or drained.
+    """Return the members whose program's health is in doubt, or that are drained.
 
-    A drained program gets no work because of an upgrade. Members that an operator has skipped are
-    left out, because the skip tells the rollout to go on without them.
+    Members that an operator has skipped are left out, because the skip tells the rollout to go on
+    without them.
     """
-    impaired = groups.names_where(snapshot, is_impaired, groups.record_without_turns(snapshot))
+    impaired = groups.names_where(snapshot, is_in_doubt) | groups.names_where(snapshot, is_drained)
     return impaired - _skipped_by_operator(snapshot)
 
 

@@ -10,17 +10,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
 from peerupgrade.core.messages.requests import TakeSlot
 from peerupgrade.core.model.names import join_names, sort_naturally
-from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.service import Service, service_of
+from peerupgrade.core.model.service import is_broken
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.rollout.budget import members_down_in_store
 from peerupgrade.errors import RefusedError
-
-_CERTAINLY_DOWN = (Service.AWAY, Service.STANDBY, Service.UNHEALTHY, Service.DRAINED)
 
 
 def with_budget_left(
@@ -37,9 +35,14 @@ def with_budget_left(
     record, member = snapshot.record, snapshot.members.get(request.id)
     if record is None or member is None or request.id in snapshot.slots:
         return request  # the store has the answer
-    if service_of(record, member) in _CERTAINLY_DOWN or liveness.of(request.id) is Verdict.DOWN:
+    is_out = condition_of(record, member) in (MemberCondition.AWAY, MemberCondition.STANDBY)
+    if is_out or is_broken(member) or liveness.of(request.id) is Verdict.DOWN:
         return request  # nothing gets worse, and this is how it is repaired
-    reasons = _reasons_for_being_down(snapshot, record, liveness)
+    reasons = {
+        name: condition.value
+        for name, other in snapshot.members.items()
+        if (condition := condition_of(record, other, liveness, snapshot.now_ms)).counts_as_down
+    } | {slot.id: f"has a slot of {slot.holder}" for slot in snapshot.slots.values()}
     reasons.pop(request.id, None)
     only_known_here = reasons.keys() - members_down_in_store(snapshot)
     if not only_known_here:
@@ -53,17 +56,3 @@ def with_budget_left(
             hint="wait until they serve again, repair them first, or raise the --budget",
         )
     return replace(request, budget=request.budget - len(only_known_here))
-
-
-def _reasons_for_being_down(
-    snapshot: Snapshot, record: ClusterRecord, liveness: Liveness
-) -> dict[str, str]:
-    """Return the reason for each member that counts as down, such as "is unreachable", by name."""
-    reasons = {}
-    for name, member in snapshot.members.items():
-        service = service_of(record, member)
-        if service is not Service.SERVING:
-            reasons[name] = service.value
-        elif name in liveness.unreachable or member.has_lease_ended(snapshot.now_ms):
-            reasons[name] = "is unreachable"
-    return reasons | {slot.id: f"has a slot of {slot.holder}" for slot in snapshot.slots.values()}

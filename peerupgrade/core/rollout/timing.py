@@ -15,8 +15,8 @@ from peerupgrade.core.raising.bake import is_baked
 from peerupgrade.core.raising.undisturbed import Undisturbed, undisturbed
 from peerupgrade.core.rollout.members import (
     last_joined_ms,
+    names_in_doubt,
     pending_names,
-    unhealthy_names,
     upgraded_names,
 )
 
@@ -145,6 +145,6 @@ def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
         return True
     if (found := _undisturbed(snapshot)) is not None:
         is_running = found.since_ms is None or now_ms < bakes_until_ms(snapshot)
-        return is_running or bool(unhealthy_names(snapshot))  # mutant: bake end
+        return is_running or bool(names_in_doubt(snapshot))  # mutant: bake end
     unjudged = groups.names_where(snapshot, is_in_doubt)
     return not unjudged.isdisjoint(upgraded_names(snapshot))  # mutant: CHECK end
