@@ -178,7 +178,7 @@ def test_there_are_no_batches_without_members_to_upgrade():
 @pytest.mark.parametrize(
     ("changes", "found"),
     [
-        ({"health": Health(HealthState.UNHEALTHY, "503")}, [("unhealthy_before", "a")]),
+        ({"health": Health(HealthState.UNHEALTHY, "503")}, []),  # it is upgraded first
         ({"health": Health(HealthState.HEALTHY)}, []),
         ({"membership": STANDBY}, [("member_down", "a")]),
         ({"membership": AWAY}, [("away", "a")]),

@@ -334,7 +334,7 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         done: The nodes that already have the version.
         skipped: The nodes that are left out.
         no_rehearsal: Why no sample of the shared data was converted as a trial, or empty.
-        blockers: The reasons why this upgrade could not finish.
+        blockers: The reasons why this upgrade could not finish. With `ok`, they only delay it.
         current_blockers: The reasons why the upgrade in progress has not finished.
     """
 

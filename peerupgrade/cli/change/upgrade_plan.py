@@ -65,7 +65,8 @@ async def plan(
     The options are those of `upgrade start`. The plan shows the order and batches of the nodes, the
     next time window for upgrades, what blocks the upgrade, the functions that run once (such as
     migrations), and the estimated duration. If the answering node can convert shared data, it
-    converts a sample as a trial. Exit code: 0 if the upgrade can start, 5 if something blocks it.
+    converts a sample as a trial. Exit code: 0 if the upgrade would start and, with a release that
+    works, get through by itself; 5 if something blocks it.
 
     A batch contains the nodes that are down together if all node upgrades take
     equally long. In practice the next node starts as soon as one is back.

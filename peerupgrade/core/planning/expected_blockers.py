@@ -1,37 +1,51 @@
-"""What would block a planned upgrade."""
+"""What would block a planned upgrade. `apply_command` and `dry_run` decide; this names it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from peerupgrade.core.admission import WAITING_RULES, decide_admission
+from peerupgrade.core.admission import decide_admission
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.model.record import ClusterRecord, has_formed
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import fix
+from peerupgrade.core.model.ways import Act, Refusal, fix
 from peerupgrade.core.planning.capacity import PlannedNode
+from peerupgrade.core.planning.dry_run import dry_run
 from peerupgrade.core.planning.request import PlanRequest
+from peerupgrade.core.raising.abort_hold import held_release
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.reasons import data_reasons, rollout_reasons
-from peerupgrade.core.reasons.codes import Blocker, Code
+from peerupgrade.core.reasons.cluster_reasons import bake_time, frozen, hold
+from peerupgrade.core.reasons.codes import Blocker, Code, Trait
 from peerupgrade.core.reasons.member_reasons import (
     lowest_supported,
     older_version,
+    suspended,
     too_new,
     unreachable,
 )
 from peerupgrade.core.refusals import version_message
-from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.changes import with_rollout
-from peerupgrade.core.rollout.members import names_in_maintenance, pending_names
+from peerupgrade.core.rollout.members import (
+    lacks_release,
+    members_not_back,
+    pending_names,
+    takes_part,
+)
+from peerupgrade.errors import RefusedError
 
-# Members with one of these blockers are not upgraded.
+_REFUSALS: dict[str, Code] = {
+    Rule.INSTALLED_BELOW_ACTING: older_version.code,
+    Rule.LOWEST_ABOVE_ACTING: lowest_supported.code,
+    Rule.LOWEST_ABOVE_DATA: lowest_supported.code,
+    Rule.EPHEMERAL: rollout_reasons.nothing_to_do.code,
+}
 _NO_TURN = (rollout_reasons.member_down.code, rollout_reasons.unhealthy_before.code)
 
 
@@ -73,29 +87,26 @@ def intermediate_version(
     return IntermediateVersion(lowest, version, min(record.acting, record.data))
 
 
-def refusal_blockers(
-    record: ClusterRecord | None,
+def refusal_blocker(
+    record: FormedRecord,
+    refusal: RefusedError,
     version: Version,
     lowest: Version,
     intermediate: IntermediateVersion | None,
-    *,
-    waits: bool,
-) -> list[Blocker]:
-    """Return a blocker if the cluster would refuse members with the planned version.
+) -> Blocker:
+    """Return the blocker that says why the start of a rollout would be refused.
 
-    The list is empty if there is none. `lowest` is the oldest version that the planned release
-    supports. `waits` says whether there are any members to upgrade. If there are none, a blocker is
-    returned only for a version that is too old. `intermediate` describes a version that the cluster
-    must reach first, for the remedy.
+    `lowest` is the oldest version that the planned release supports. `intermediate` describes a
+    version that the cluster must reach first, for the remedy.
     """
+    code = _REFUSALS.get(refusal.rule, rollout_reasons.under_way.code)
+    if code not in (older_version.code, lowest_supported.code):
+        ways = refusal.ways if isinstance(refusal, Refusal) else (fix(refusal.hint),)
+        return Blocker(code, "", 0, refusal.message, ways)
     rule = decide_admission(record, version, lowest, is_member=True).rule
-    too_old = rule in (Rule.INSTALLED_BELOW_ACTING, Rule.INSTALLED_BELOW_FLOOR)
-    if rule in ("", *WAITING_RULES) or not (too_old or waits):
-        return []
-    code = older_version.code if too_old else lowest_supported.code
     evidence, way = version_message(rule, record, f"a node with {version}", version, lowest)
     remedy = way.words
-    if rule == Rule.INSTALLED_BELOW_FLOOR and record is not None:
+    if rule == Rule.INSTALLED_BELOW_FLOOR:
         remedy = f"install {record.floor} or newer"  # a rollout cannot withdraw a raise
     if intermediate is not None:
         oldest = intermediate.must_support
@@ -105,7 +116,7 @@ def refusal_blockers(
                 f"first bring the cluster to {intermediate.at_least} or newer, below {version},"
                 f" that still supports {oldest}"
             )
-    return [Blocker(code, "", 0, evidence, (fix(remedy),))]
+    return Blocker(code, "", 0, evidence, (fix(remedy),))
 
 
 def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iterator[Blocker]:
@@ -114,7 +125,7 @@ def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iter
     These are upgrade commands that cannot run, unreachable members, and shared data that failed to
     convert in a dry run.
     """
-    yield from request.failing
+    yield from (blocker for blocker in request.failing if blocker.subject not in request.skip)
     yield from (unreachable(node.member.id, 0) for node in nodes if not node.is_reachable)
     for rehearsal in (item for item in request.rehearsals if item.failed):
         first = "".join(f": {item.key}: {item.error}" for item in rehearsal.failures[:1])
@@ -139,53 +150,77 @@ def command_fails(node: str, problem: str, remedy: str) -> Blocker:
 
 def plan_blockers(
     snapshot: Snapshot, request: PlanRequest, own: Iterable[Blocker], rollout: Rollout | None
-) -> tuple[Blocker, ...]:
-    """Combine everything that would block a planned upgrade, without duplicates.
+) -> tuple[tuple[Blocker, ...], bool]:
+    """Return what would block or delay an upgrade, and whether it would get through by itself.
 
-    The result has three sources: the blockers in `own`, which the caller has found; those present
-    blockers of the cluster that the upgrade would not remove; and the blockers that the planned
-    `rollout` would run into.
+    `own` has the blockers that the caller has found. `rollout` is None if it would not start.
     """
-    unique: dict[tuple[Code, str], Blocker] = {}
-    today = [
-        blocker
-        for blocker in request.current_blockers
-        if not _is_resolved_by_plan(snapshot, request.version, blocker)
-    ]
-    # A rollback also undrains members.
-    if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
-        today = [blocker for blocker in today if blocker.code is not rollout_reasons.drained.code]
-    raising = raise_blockers(snapshot, snapshot.now_ms)
-    for blocker in (*own, *today, *raising):
-        unique.setdefault((blocker.code, blocker.subject), blocker)
-    if rollout is None or not is_formed(snapshot):
-        return tuple(unique.values())
-    begun = with_rollout(snapshot, rollout)
-    rollout_blockers = find_blockers(begun, snapshot.now_ms, request.liveness)
-    named = {blocker.subject for blocker in unique.values()}
-    more = [
-        blocker
-        for blocker in rollout_blockers
-        if blocker.code in _NO_TURN and blocker.subject not in named
-    ]
-    # A used-up budget follows from members that are down, so it is listed only by itself.
-    spent = [
-        blocker
-        for blocker in rollout_blockers
-        if blocker.code is rollout_reasons.budget_spent.code and not (unique or more)
-    ]
-    held = names_in_maintenance(snapshot)
-    if len(held) < rollout_budget(begun) and pending_names(begun) - held:  # others go first
-        spent = [blocker for blocker in spent if blocker.subject not in held]
-    return (*unique.values(), *more, *spent)
+    now_ms, found = snapshot.now_ms, dict[tuple[Code, str], Blocker]()
+    for blocker in (*own, *request.current_blockers, *raise_blockers(snapshot, now_ms)):
+        if not _is_superseded(snapshot, request.version, blocker):
+            found.setdefault((blocker.code, blocker.subject), blocker)
+    if rollout is None or not is_formed(snapshot) or not snapshot.verified:
+        return tuple(found.values()), False
+    end = dry_run(snapshot, rollout, request.liveness)
+    is_stuck = bool(pending_names(end) or members_not_back(end))
+    after = replace(end, record=snapshot.record)
+    resolved = _keys(snapshot) - _keys(after)
+    # The answering node may be suspended because of the release that it has now.
+    resolved |= {(suspended.code, name) for name in pending_names(with_rollout(snapshot, rollout))}
+    left = [blocker for key, blocker in found.items() if key not in resolved]
+    if is_stuck:
+        reasons = list(map(_before_start, find_blockers(end, now_ms, request.liveness)))
+        named = {blocker.subject for blocker in left}
+        left += [one for one in reasons if one.code in _NO_TURN and one.subject not in named]
+        # A used-up budget follows from members that are down, so it is listed only by itself.
+        if all(map(_passes, left)):
+            left += [one for one in reasons if one.code is rollout_reasons.budget_spent.code]
+        return tuple(left), False
+    # Containers are replaced by their platform. A rollback or a skip does not lead to a raise.
+    excused = {name for name, member in snapshot.members.items() if not takes_part(member)}
+    is_forward, skipped = rollout.phase.goes_forward, map(end.members.get, rollout.skipped)
+    if not is_forward or any(one and lacks_release(one, request.version) for one in skipped):
+        excused, of_raise = set(snapshot.members), _keys(after)
+        of_raise -= {key for key in of_raise if key[0] is frozen.code and is_forward}
+        left = [one for one in left if (one.code, one.subject) not in of_raise]
+    left = [one for one in left if not (one.subject in excused and one.code.has(Trait.MEMBER))]
+    return tuple(left), all(map(_passes, left))
 
 
-def _is_resolved_by_plan(snapshot: Snapshot, version: Version, blocker: Blocker) -> bool:
-    """True if an upgrade to `version` would remove this present blocker of the cluster."""
-    if blocker.code is older_version.code:
-        return True  # the member is upgraded
-    if blocker.code is data_reasons.before_step.code and is_formed(snapshot):
-        return version != snapshot.record.floor  # another release supersedes that raise
-    member = snapshot.members.get(blocker.subject)
-    # The member is on standby until the cluster has that version.
-    return blocker.code is too_new.code and member is not None and member.lowest <= version
+def _before_start(blocker: Blocker) -> Blocker:
+    """Return a blocker of a rollout with options in place of the commands that steer it."""
+    ways = []
+    for way in blocker.ways:
+        if way.act == Act.CHANGE:
+            ways.append(fix(f"raise the {' to '.join(way.arguments)}"))
+        elif way.act == Act.SKIP:
+            ways.append(fix("leave {nodes} out with --skip", *way.nodes))
+        elif way.act not in (Act.ABORT, Act.ROLLBACK):
+            ways.append(way)
+    return replace(blocker, ways=tuple(ways))
+
+
+def _keys(snapshot: Snapshot) -> set[tuple[Code, str]]:
+    blockers = *find_blockers(snapshot, snapshot.now_ms), *raise_blockers(snapshot, snapshot.now_ms)
+    return {(blocker.code, blocker.subject) for blocker in blockers}
+
+
+def _passes(blocker: Blocker) -> bool:
+    """True if the cluster is working on a blocker. A node that has just vanished may not return."""
+    return blocker.in_progress and not blocker.code.has(Trait.PASSING)
+
+
+def _is_superseded(snapshot: Snapshot, version: Version, blocker: Blocker) -> bool:
+    """True if a blocker concerns only the release that `version` replaces."""
+    if not is_formed(snapshot):
+        return False
+    record, member = snapshot.record, snapshot.members.get(blocker.subject)
+    return {
+        older_version.code: bool(blocker.subject),
+        bake_time.code: True,
+        hold.code: held_release(record) is not None,
+        data_reasons.before_step.code: version != record.floor,
+        data_reasons.migration.code: version != record.acting,
+        # The member is on standby until the cluster has that version.
+        too_new.code: member is not None and member.lowest <= version,
+    }.get(blocker.code, False)

@@ -1,9 +1,8 @@
 """Plan of an upgrade: what it would do, and what would block it.
 
-Theory of operation: a plan is calculated from one snapshot and changes nothing. It looks for
-blockers with the same code as a real upgrade, and leaves out those that the upgrade itself would
-remove. It also asks whether the cluster would admit the upgraded nodes. So the plan agrees with
-what happens later.
+Theory of operation: a plan is calculated from one snapshot and changes nothing. It says "go" if the
+command to start would be accepted, and if the rollout of a good release and the raise would then
+get through without an operator. An operator's hold or freeze always means "no-go".
 
 The migrations, other run-once functions and data formats of a new version are unknown until one
 member has it installed.
@@ -14,11 +13,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import fix
 from peerupgrade.core.planning import capacity, migrations
 from peerupgrade.core.planning import expected_blockers as blockers
 from peerupgrade.core.planning.capacity import PlannedNode, Zone
@@ -26,14 +26,19 @@ from peerupgrade.core.planning.expected_blockers import IntermediateVersion
 from peerupgrade.core.planning.forecast import Batch, forecast_rollout
 from peerupgrade.core.planning.migrations import PlannedConversion, PlannedHooks
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.planning.risks import monitoring_warnings, platform_warnings
-from peerupgrade.core.raising.blockers import hold_ended
+from peerupgrade.core.planning.risks import (
+    condition_warnings,
+    install_warnings,
+    monitoring_warnings,
+    platform_warnings,
+)
 from peerupgrade.core.raising.undisturbed import failing_requests
+from peerupgrade.core.reasons.cluster_reasons import hold
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.reasons.rollout_reasons import nothing_to_do
-from peerupgrade.core.refusals import ephemeral_error
-from peerupgrade.core.rollout.commands import StartRollout, new_rollout
+from peerupgrade.core.rollout.commands import StartRollout, apply_command, new_rollout
 from peerupgrade.core.rollout.members import lacks_release, takes_part
+from peerupgrade.errors import RefusedError
 
 ANY_VERSION = Version("0", "0")  # for an unknown lowest supported version
 
@@ -62,9 +67,10 @@ class Plan(Struct, frozen=True):
         steps: The hooks that would run, as far as members have announced them.
         conversions: The conversion to new formats of each non-empty collection of shared data.
         current_blockers: What blocks the upgrade in progress.
-        blockers: What would block the planned upgrade.
+        blockers: What would block the planned upgrade, or only delay it.
         warnings: Warnings about missing safeguards, such as health checks, or too few serving
             nodes.
+        ok: Whether the upgrade would get through without an operator.
     """
 
     version: Version
@@ -87,11 +93,7 @@ class Plan(Struct, frozen=True):
     current_blockers: tuple[Blocker, ...]
     blockers: tuple[Blocker, ...]
     warnings: tuple[str, ...]
-
-    @property
-    def ok(self) -> bool:
-        """True if nothing would block the upgrade."""
-        return not self.blockers
+    ok: bool
 
 
 def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
@@ -105,10 +107,14 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         member.lowest for member in snapshot.members.values() if member.installed == version
     )
     lowest = request.lowest or max(announced, default=None)
-    rollout = None
+    rollout = refusal = None
     if is_formed(snapshot):
-        start = StartRollout(version, "", strategy=strategy, skip=request.skip)
+        start = StartRollout(version, "", strategy=strategy, skip=request.skip, lowest=lowest)
         rollout = new_rollout(snapshot, snapshot.record, start)
+        try:
+            apply_command(snapshot, start)
+        except RefusedError as error:
+            refusal = error
     is_rollback = rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK
     nodes, skip = capacity.planned_nodes(snapshot, request), set(request.skip)
     lacking, done = list[PlannedNode](), list[PlannedNode]()
@@ -130,15 +136,18 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
 
     supported = lowest or ANY_VERSION
     intermediate = blockers.intermediate_version(record, version, supported) if order else None
-    own = blockers.refusal_blockers(record, version, supported, intermediate, waits=bool(order))
-    own += blockers.visible_failures(request, nodes)
+    own = list(blockers.visible_failures(request, nodes))
+    skipped = tuple(node.member.id for node in lacking if node.member.id in skip)
+    if refusal is not None and refusal.rule == Rule.NOTHING_TO_DO:
+        own = own or [nothing_to_do(version, skipped)]
+    elif refusal is not None and has_formed(record):
+        own.insert(0, blockers.refusal_blocker(record, refusal, version, supported, intermediate))
+    found, ok = blockers.plan_blockers(snapshot, request, own, None if refusal else rollout)
     left_alone = [
         member.id
         for member in snapshot.members.values()
         if not takes_part(member) and not member.installed.satisfies(version)
     ]
-    if snapshot.members and not (order or own):
-        own = [_nothing_to_do(version, [node.member.id for node in lacking], left_alone)]
     upgraded = () if is_rollback else [node.member for node in order]
     return Plan(
         version=version,
@@ -153,24 +162,20 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         turn_s=turn_ms / 1000 if turn_ms is not None else None,
         lasts_s=lasts_s,
         done=tuple(done),
-        skipped=tuple(node.member.id for node in lacking if node.member.id in skip),
+        skipped=skipped,
         zones=capacity.zone_summaries(nodes, groups, budget),
-        hold=record.hold if record and not hold_ended(record, snapshot.now_ms) else None,
+        hold=record.hold if record and any(one.code is hold.code for one in found) else None,
         steps=migrations.planned_hooks(snapshot, version),
         conversions=migrations.planned_conversions(snapshot, request),
         current_blockers=tuple(request.current_blockers),
-        blockers=blockers.plan_blockers(snapshot, request, own, rollout),
+        blockers=found,
+        ok=ok,
         warnings=(
             *filter(None, [failing_requests(snapshot)]),
+            *condition_warnings(nodes),
+            *install_warnings([node.member for node in order], version),
             *capacity.capacity_warnings(nodes, groups, budget),
             *monitoring_warnings(snapshot, upgraded, strategy, version),
             *platform_warnings(left_alone if order else (), version),
         ),
     )
-
-
-def _nothing_to_do(version: Version, skipped: list[str], left_alone: list[str]) -> Blocker:
-    if skipped or not left_alone:
-        return nothing_to_do(version, skipped)
-    refusal = ephemeral_error(left_alone)
-    return Blocker(nothing_to_do.code, "", 0, refusal.message, (fix(refusal.hint),))

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.names import join_names, names_in_prose
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.refusals import ephemeral_text
 
@@ -40,6 +41,25 @@ def monitoring_warnings(
             " what is written after that can make a rollback impossible; --bake 10m delays it"
         )
     return tuple(warnings)
+
+
+def condition_warnings(nodes: Iterable[PlannedNode]) -> tuple[str, ...]:
+    """Say why members count as down, which a rollout may well get past."""
+    down = [
+        f"{one.member.id} {one.condition.value}" for one in nodes if one.condition.counts_as_down
+    ]
+    return (f"counted as down now: {join_names(down)}",) if down else ()
+
+
+def install_warnings(members: Iterable[Member], version: Version) -> tuple[str, ...]:
+    """Return a warning if an operator has to install the release on some of these members."""
+    if not (names := [member.id for member in members if member.installs is False]):
+        return ()
+    return (
+        f"no install step on {names_in_prose(names)}: the rollout takes each out of service, and"
+        f" waits until you install {version} there; set install_command, or register an install"
+        " callback",
+    )
 
 
 def platform_warnings(names: Collection[str], version: Version) -> tuple[str, ...]:

@@ -25,7 +25,13 @@ from peerupgrade.core.model.snapshot import (
     is_below_acting,
     once_for_each,
 )
-from peerupgrade.core.rollout.budget import down_and_budget, has_too_many_failures, turns_in_the_way
+from peerupgrade.core.rollout.budget import (
+    down_and_budget,
+    has_too_many_failures,
+    members_down_in_store,
+    slot_budget,
+    turns_in_the_way,
+)
 from peerupgrade.core.rollout.bystanders import failed_bystanders, next_repairs
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
@@ -76,6 +82,18 @@ def _next_members(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[M
         batch.append(member)
         down.add(member.id)
     return batch
+
+
+def next_alike(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> list[Member]:
+    """Return the member that would get a slot now, and all that the rules treat in the same way."""
+    record = snapshot.record
+    for first in next_members(snapshot, now_ms, liveness)[:1]:
+        down = members_down_in_store(snapshot) | {first.id}
+        if len(down) <= slot_budget(snapshot, first, liveness):
+            kind = _budget_kind(record, first), is_last(first)
+            others = _candidates(snapshot, now_ms, liveness)
+            return [one for one in others if (_budget_kind(record, one), is_last(one)) == kind]
+    return []
 
 
 def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) -> Iterator[Member]:
