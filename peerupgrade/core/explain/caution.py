@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_given_up
@@ -18,13 +19,11 @@ from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.service import (
-    Service,
     fails_requests,
     has_failed_verify,
     is_drained,
     is_in_doubt,
     is_unhealthy,
-    service_of,
 )
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.versions import Version
@@ -153,5 +152,6 @@ def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
 
 
 def _is_idle(record: ClusterRecord, member: Member) -> bool:
-    is_up = service_of(record, member) in (Service.SERVING, Service.SWITCHING)
+    condition = condition_of(record, member)
+    is_up = not condition.counts_as_down or condition is MemberCondition.SWITCHING
     return not is_up or is_in_doubt(member)

@@ -12,7 +12,7 @@ from peerupgrade.core.model.notes import RollbackScope
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.rollout_options import OnUnhealthy
-from peerupgrade.core.model.service import Service, is_in_doubt, is_unhealthy, service_of
+from peerupgrade.core.model.service import is_drained, is_in_doubt, is_unconfirmed, is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 from peerupgrade.core.raising.undisturbed import blamed_members
@@ -215,7 +215,7 @@ def _go_on_going_back(
         has_failed = is_stopped(progress, turn) and progress.state is TurnState.FAILED
         stays_unhealthy = is_unhealthy(member) and now_ms >= returns_until_ms(record, member)
         returns = progress.step is TurnStep.RETURN and not progress.is_over
-        is_well = service_of(record, member) is Service.DRAINED and not is_in_doubt(member)
+        is_well = is_drained(member) and not (is_unconfirmed(record, member) or is_in_doubt(member))
         if has_failed and returns and is_well and liveness.is_alive(turn.node):  # mutant: R64 well
             why = f"{turn.node} works with {progress.version} after all"
         elif (  # mutant: R65 back
