@@ -26,6 +26,18 @@ async def test_a_plan_does_not_count_an_unhealthy_member_as_serving(agents):
     assert "1 of 2 members serve" in await agents.shown("a", "upgrade", "plan", "2.0")
 
 
+async def test_a_plan_for_a_hotfix_says_go_and_names_who_has_no_install_step(agents):
+    agents.start("a", run="false")
+    agents.start("b", install_command="true", run="false")
+
+    async def says_go():
+        plan = (await agents.ask("b", "upgrade", "plan", "2.0"))[1]
+        states = [node["state"] for node in plan["order"]] if plan else []
+        return states == ["unhealthy"] * 2 and plan["ok"] and plan["warnings"]
+
+    assert "no install step on a:" in " ".join(await eventually(says_go))
+
+
 async def test_exclude_says_that_the_program_of_a_stopped_agent_may_still_serve(agents, capsys):
     await agents.form("a", "b", on_stop="stay")
     agents.signal("b", signal.SIGTERM)

@@ -622,8 +622,7 @@ def test_the_work_for_a_plan_is_linear_in_members(strategy):
     assert work_of_plan(800, strategy) < 4.5 * work_of_plan(200, strategy)
 
 
-@pytest.mark.parametrize("installs", [True, False, None])
-def test_a_node_without_an_install_step_is_a_warning(installs):
-    found = warned(member("a", health=HEALTHY, installs=installs), member("b", "2.0"))
-    expected = ["no install step on a"] if installs is False else []
-    assert [one.partition(":")[0] for one in found] == expected
+def test_a_node_without_an_install_step_is_a_warning():
+    done = member("b", "2.0", installs_by_hand=True)
+    (warning,) = warned(member("a", health=HEALTHY, installs_by_hand=True), done)
+    assert warning.startswith("no install step on a:")

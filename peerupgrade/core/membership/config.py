@@ -36,6 +36,7 @@ class NodeConfig(_OwnProfile, frozen=True):
     # Versions for which the program has registered hooks, by phase. An agent has a key without
     # versions for each of its commands; see `HookPhase.command`.
     steps: Mapping[str, frozenset[Version]] = msgspec.field(default_factory=dict)
+    installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
     takes_over: bool = False  # whether a new release starts beside the one that serves
     # Whether a switch changes something that outlives the node, such as a database (R44).

@@ -427,8 +427,10 @@ def _has_had_older(facts: NodeFacts, record: ClusterRecord | None) -> bool:
 
 def _is_outdated(request: Admit, config: NodeConfig) -> bool:
     """True if what the node announces, such as its versions, has changed since it asked to join."""
-    registered = (config.hooks_announced, config.collections, config.prepares, config.installs)
-    if (request.steps, request.collections, request.prepares, request.installs) != registered:
+    registered = (config.hooks_announced, config.collections, config.prepares)
+    if (request.steps, request.collections, request.prepares) != registered:
+        return True
+    if request.installs_by_hand != config.installs_by_hand:
         return True
     sent = (request.installed, request.lowest, request.address, request.labels, request.gossip)
     return sent != (config.installed, config.lowest, config.address, config.labels, config.gossip)

@@ -215,6 +215,7 @@ class Session:
             steps=found.steps,
             collections=found.collections,
             installs=found.installs,
+            installs_by_hand=not found.installs,
             restarts=found.restarts,
             prepares=found.prepares,
         )

@@ -155,8 +155,7 @@ class Profile(Struct, frozen=True, kw_only=True):
     highest_level: int = LOWEST_LEVEL
     release: str = ""  # its release of peerupgrade, only for display
     prepares: bool = False  # whether it has a prepare step
-    # Whether it has an install step. Older releases do not say, so only its own rules rely on this.
-    installs: Annotated[bool | None, levels.ANY] = None
+    installs_by_hand: Annotated[bool, levels.ANY] = False  # it has no install step; only for plans
     bake_ms: Annotated[int, levels.BAKE_TIME] = 0  # the bake time that it asks for (R50)
     # Whether a platform replaces it, not a rollout. Its program serves even unconfirmed (R53).
     ephemeral: Annotated[bool, levels.ANY] = False

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.admission import decide_admission
-from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.explain.why import explain, find_blockers
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
@@ -201,7 +201,7 @@ def _before_start(blocker: Blocker) -> Blocker:
 
 
 def _keys(snapshot: Snapshot) -> set[tuple[Code, str]]:
-    blockers = *find_blockers(snapshot, snapshot.now_ms), *raise_blockers(snapshot, snapshot.now_ms)
+    blockers = *explain(snapshot, snapshot.now_ms), *raise_blockers(snapshot, snapshot.now_ms)
     return {(blocker.code, blocker.subject) for blocker in blockers}
 
 

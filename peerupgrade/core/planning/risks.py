@@ -53,7 +53,7 @@ def condition_warnings(nodes: Iterable[PlannedNode]) -> tuple[str, ...]:
 
 def install_warnings(members: Iterable[Member], version: Version) -> tuple[str, ...]:
     """Return a warning if an operator has to install the release on some of these members."""
-    if not (names := [member.id for member in members if member.installs is False]):
+    if not (names := [member.id for member in members if member.installs_by_hand]):
         return ()
     return (
         f"no install step on {names_in_prose(names)}: the rollout takes each out of service, and"

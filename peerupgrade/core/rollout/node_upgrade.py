@@ -660,7 +660,7 @@ class NodeUpgrade:
 
     def _save(self, progress: TurnProgress) -> list[Effect]:
         if progress.step is TurnStep.INSTALL and progress.state is TurnState.RUNNING:
-            progress = replace(progress, partly_installed=bool(self.membership.config.installs))
+            progress = replace(progress, partly_installed=self.membership.config.installs)
         self._started_here, self._requested_return_as, self._waits_until_s = (
             _attempt_key(progress),
             None,

@@ -179,6 +179,7 @@ class Declaration:
             collections=callbacks.collections,
             steps=callbacks.steps,
             installs=callbacks.installs,
+            installs_by_hand=not callbacks.installs,
             restarts=callbacks.restarts,
             prepares=callbacks.prepares,
             gossip=gossiping.address if gossiping else "",
