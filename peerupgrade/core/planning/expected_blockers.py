@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.admission import decide_admission
 from peerupgrade.core.explain.why import explain, find_blockers
-from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed, held_release
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
@@ -18,7 +18,6 @@ from peerupgrade.core.model.ways import Act, Refusal, fix
 from peerupgrade.core.planning.capacity import PlannedNode
 from peerupgrade.core.planning.dry_run import dry_run
 from peerupgrade.core.planning.request import PlanRequest
-from peerupgrade.core.raising.abort_hold import held_release
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.reasons import data_reasons, rollout_reasons
 from peerupgrade.core.reasons.cluster_reasons import bake_time, frozen, hold
