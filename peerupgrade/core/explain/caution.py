@@ -18,6 +18,7 @@ from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import (
     fails_requests,
     has_failed_verify,
@@ -87,7 +88,7 @@ def _bad_release(snapshot: FormedSnapshot) -> tuple[Version | None, str]:
     """Return the release that the cluster is heading for, and what speaks against it, or ""."""
     record, release = snapshot.record, highest_installed(snapshot)
     if record.rollout is not None and not record.rollout.kind.keeps_versions:
-        if record.rollout.rollback:
+        if record.rollout.phase is RolloutPhase.ROLLING_BACK:
             return None, ""
         release = record.rollout.version
     if release is None or (release <= record.acting and record.rollout is None):
@@ -125,14 +126,13 @@ def _going_back(blocker: Blocker, release: Version | None, doubt: str, was_first
 
 
 def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
-    record, is_dead = snapshot.record, not all(map(liveness.is_alive, way.nodes))
-    # A lower acting version needs every member's answer, so a skip would only stall the rollback.
-    is_lowering = record.rollout is not None and (
-        record.rollout.lowers_later or record.downgraded_from
-    )
-    return bool(way.act == Act.SKIP and is_dead and is_lowering) or _takes_last(
-        way, snapshot, liveness
-    )
+    rollout = snapshot.record.rollout
+    if way.act == Act.SKIP and rollout is not None and rollout.kind is RolloutKind.DOWNGRADE:
+        # A lower acting version needs every member's answer, so the rollback would stall.
+        must_answer = rollout.version < snapshot.record.acting or not snapshot.record.is_settled
+        if must_answer and not all(map(liveness.is_alive, way.nodes)):
+            return True  # mutant: R80 skip
+    return _takes_last(way, snapshot, liveness)
 
 
 def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:

@@ -71,7 +71,7 @@ def _with_late_renewal(blocker: Blocker, member: Member, now_ms: int) -> Blocker
         f"it has stopped renewing its lease, which {ends}",
         f"they have stopped renewing their leases, of which each {ends}",
     )
-    return replace(blocker, ways=(*blocker.ways, wait("wait for the exclusion after that")))
+    return replace(blocker, ways=(*blocker.ways, wait("wait: the master excludes it after that")))
 
 
 def _is_late(member: Member, snapshot: Snapshot) -> bool:

@@ -32,6 +32,7 @@ from peerupgrade.core.model.ways import (
     SEE_OTHERS,
     Act,
     If,
+    Ways,
     wait,
 )
 from peerupgrade.core.raising.blockers import all_blockers
@@ -110,7 +111,7 @@ def _offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) -
     offers = Offers(snapshot)
     if is_formed(snapshot):
         found = with_caution(found, snapshot, liveness)
-    return [replace(one, ways=offers.of(one.ways) or (wait(),)) for one in found]
+    return [replace(one, ways=offers.of(one.ways, one.code) or (wait(),)) for one in found]
 
 
 def _failing_requests(
@@ -240,15 +241,24 @@ def _calmer(blocker: Blocker) -> Blocker:
 def with_consistent_advice(
     blockers: Collection[Blocker], *, is_degraded: bool = False
 ) -> list[Blocker]:
-    """Return the blockers without "no action needed", if any needs an operator or clients suffer."""
+    """Return the blockers without "no action needed", if any needs an operator, or a node fails."""
+    blockers = [
+        replace(one, ways=_without_why(one.ways)) if ASK_WHY in one.ways else one
+        for one in blockers
+    ]
     can_wait = all(one.ways[0].act == Act.WAIT and not one.is_urgent for one in blockers)
     if can_wait and not is_degraded:
         return list(blockers)
     shown = []
     for blocker in blockers:
         first, *others = blocker.ways
-        if first == ASK_WHY or (blocker.code is under_way.code and not can_wait):
+        if blocker.code is under_way.code and not can_wait:
             first = SEE_OTHERS
         first = wait() if first == NO_ACTION else first  # mutant: R81 no action
         shown.append(replace(blocker, ways=(first, *others)))
     return shown
+
+
+def _without_why(ways: Ways) -> Ways:
+    first, *others = ways
+    return SEE_OTHERS if first == ASK_WHY else first, *(way for way in others if way != ASK_WHY)

@@ -81,7 +81,7 @@ class Way(Struct, frozen=True, omit_defaults=True, gc=False):
         then: What must follow it.
     """
 
-    act: str
+    act: str = ""
     nodes: tuple[str, ...] = ()
     arguments: tuple[str, ...] = ()
     words: str = ""

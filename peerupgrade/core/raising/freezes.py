@@ -45,8 +45,12 @@ def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
         ConfigError: The period cannot be parsed.
         RefusedError: There is no cluster, no such freeze, or the period is over.
     """
-    period, begins_ms, ends_ms = parse_period(command.period)
     record = snapshot.record
+    stored = {
+        one.period: (one.period, one.begins_at_ms, one.ends_at_ms)
+        for one in (record.freezes if record else ())
+    }
+    period, begins_ms, ends_ms = stored.get(command.period) or parse_period(command.period)
     if record is None:
         raise RefusedError("there is no cluster yet", rule=Rule.FORMING, hint="start a node")
     others = tuple(

@@ -81,7 +81,8 @@ def under_way(rollout: Rollout, left: str, *, has_stopped: bool = False) -> Bloc
         case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
             state = "has stopped" if has_stopped else "is running"
     evidence = f"{rollout.title} {state}; nodes left: {left or 'none'}"
-    return Blocker(under_way.code, "", rollout.started_at_ms, evidence, ways_to_end(rollout))
+    ways = tuple(way for way in ways_to_end(rollout) if way != ROLL_BACK)  # a cause offers that
+    return Blocker(under_way.code, "", rollout.started_at_ms, evidence, ways)
 
 
 def in_progress(rollout: Rollout) -> str:
@@ -97,7 +98,7 @@ def ways_to_end(rollout: Rollout) -> Ways:
         ends = () if rollout.rollback else (_ABORT.to("end it"), ROLL_BACK)
         return ASK_WHY, *ends
     if rollout.phase is RolloutPhase.ROLLING_BACK:
-        return (wait("wait until every node has the last good release"),)
+        return wait("wait until every node has the last good release"), ASK_WHY
     return NO_ACTION, _ABORT.to("stop it")
 
 

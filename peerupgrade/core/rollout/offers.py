@@ -6,8 +6,9 @@ operator gives it, so advice and refusals cannot disagree.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
-from functools import cache, cached_property
+from functools import cache
 
 from msgspec.structs import replace
 
@@ -20,8 +21,7 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
-from peerupgrade.core.model.snapshot import Snapshot, is_formed
-from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
     ASK_WHY,
@@ -42,6 +42,7 @@ from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.errors import PeerUpgradeError
 
 CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
+_ASKED_MAX = 10
 _CHANGES: dict[str, tuple[str, object]] = {
     "--canary": ("canary", 0),
     "--bake": ("bake_ms", 0),
@@ -85,14 +86,23 @@ class Offers:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._offered = cache(self._offer)  # many blockers name the same way
+        self._answers: defaultdict[object, list[bool]] = defaultdict(list)
 
-    @cached_property
-    def _target(self) -> Version | None:
-        return rollback_target(self._snapshot) if is_formed(self._snapshot) else None
+    def of(self, ways: Iterable[Way], kind: str = "") -> Ways:
+        """Return the ways that are open now, with the version of a rollback named.
 
-    def of(self, ways: Iterable[Way]) -> Ways:
-        """Return the ways that are open now, with the version of a rollback named."""
-        return tuple(dict.fromkeys(filter(None, map(self._offered, ways))))
+        Asking a rule can take time for each member. So once many blockers of one `kind` have had a
+        command checked for their nodes, the further ones get the last answer.
+        """
+        offered = []
+        for way in ways:
+            answers = self._answers[kind, way.act, way.arguments] if way.nodes else []
+            if len(answers) < _ASKED_MAX:
+                answers.append((found := self._offered(way)) is not None)
+            else:
+                found = way if answers[-1] else None
+            offered.append(found)
+        return tuple(dict.fromkeys(filter(None, offered)))
 
     def _offer(self, way: Way) -> Way | None:
         snapshot = self._snapshot
@@ -101,31 +111,37 @@ class Offers:
         if not snapshot.verified:  # members may be excluded once they have had time to report
             is_early = snapshot.record.identity or snapshot.now_ms < snapshot.quarantine_until_ms
             return way if way.act == Act.EXCLUDE and not is_early else None
-        if not is_formed(snapshot):
-            return way
         if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
             return None  # mutant: R80 half
-        record, target = snapshot.record, self._target
-        on_platform = are_all_left_alone(snapshot.members.values())
-        if way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments):
-            if target is None:
-                return None
-            if on_platform and target >= record.acting:
-                return install(target, words=f"let the platform deploy {target} again")
-            way = replace(way, arguments=(str(target), *way.arguments))
-        if way == ROLL_OUT_FIX:
-            return DEPLOY_FIX if on_platform else None if record.rollout is not None else way
-        command = command_of(way, record.scheme, "")
-        if command is None:
-            return way
-        try:
-            commands.apply_command(snapshot, command)
-        except Refusal as refused:  # a rollback may be open once the rollout was aborted
-            detours = (other for other in refused.ways if other.act == Act.ABORT and other.then)
-            return next(detours, None) if way.act == Act.ROLLBACK else None  # mutant: R79
-        except PeerUpgradeError:
-            return None
+        completed = _completed(snapshot, way) if is_formed(snapshot) else way
+        return completed and _accepted(snapshot, completed, snapshot.record.scheme)
+
+
+def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
+    """Name the version of a rollback. A cluster of containers gets releases from its platform."""
+    goes_back = way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments)
+    if not goes_back and way != ROLL_OUT_FIX:
         return way
+    record, on_platform = snapshot.record, are_all_left_alone(snapshot.members.values())
+    if not goes_back:
+        return DEPLOY_FIX if on_platform else None if record.rollout is not None else way
+    if (target := rollback_target(snapshot)) is None:
+        return None
+    if on_platform and target >= record.acting:
+        return install(target, words=f"let the platform deploy {target} again")
+    return replace(way, arguments=(str(target), *way.arguments))
+
+
+def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
+    try:
+        if command := command_of(way, scheme, ""):
+            commands.apply_command(snapshot, command)  # mutant: R79
+    except Refusal as refused:  # a rollback may be open once the rollout was aborted
+        detours = (other for other in refused.ways if other.act == Act.ABORT and other.then)
+        return next(detours, None) if way.act == Act.ROLLBACK else None
+    except PeerUpgradeError:
+        return None
+    return way
 
 
 def _would_leave_half(snapshot: Snapshot, way: Way) -> bool:

@@ -80,7 +80,7 @@ MUTANTS = [
     Mutant("R69 outage", "an outage is blamed on its hotfix", "before is None"),
     Mutant("R69 raise", "the version rises before failed requests have stopped the rollout", "()"),
     Mutant("R64 repair", "a repair waits for a dead machine", "False"),
-    Mutant("R64 doubt", "a rollout moves on while probes fail", "may_be_unhealthy(member)"),
+    Mutant("R64 doubt", "a rollout moves on while probes fail", "not is_healthy(member.health)"),
     Mutant("R64 checks", "a rollback forgets which node has failed its checks", "''"),
     Mutant("R64 rejected", "the fix for an aborted release reaches its nodes last", "False"),
     Mutant("R65", "a release that breaks the old nodes is pushed through", "frozenset()"),

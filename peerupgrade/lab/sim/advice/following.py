@@ -242,7 +242,7 @@ class Following:
             require(f"S66: {self._blamed} puts {version} on {machine.name}, which has worked")
 
     def _check_last(self, machine: Machine) -> None:
-        """Check the loss of the last host that serves. Its release may be what breaks the others."""
+        """Judge the loss of the last host that serves. Its release may break the others."""
         world, record = self.world, self.world.store.state.record
         rollout = record.rollout if record is not None else None
         is_chosen = rollout is not None and len(rollout.turns) > 1  # by the operator's own budget

@@ -160,7 +160,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         UpgradeInProgress.started_at_ms,
         Member.id, Member.joined_at_ms, Member.changed_at_ms, Member.health_since_ms,
         Profile.address, Profile.gossip, Profile.loopback, Profile.zone, Profile.labels,
-        Profile.collections, Profile.prepares,
+        Profile.collections, Profile.prepares, Profile.installs_by_hand,
         Member.steps, Member.preparation, Member.delays_ms, Report.delays_ms,
         Tombstone.id, Tombstone.by, Tombstone.reason, Tombstone.at_ms,
         Snapshot.members, Snapshot.now_ms, Snapshot.quarantine_until_ms,
