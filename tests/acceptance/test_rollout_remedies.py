@@ -126,7 +126,7 @@ async def test_a_release_that_answers_only_errors_stops_at_its_first_node(walk, 
         internals_of(walk.nodes["b"]).answers.count(500)
     told = await walk.blocked("unhealthy_after", "b", "upgrade resume")
     assert told.evidence == "b was upgraded to 2.0, and has failed 10 of 10 requests"
-    await walk.obey("unhealthy_after", "b", command="upgrade abort --rollback")
+    await walk.obey("unhealthy_after", "b", command="rollback 1.0")
     await walk.freed("rollout")
     assert walk.nodes["b"].status().installed.text == "1.0"
 
@@ -412,7 +412,7 @@ async def test_unhealthy_after(walk, how):
     await rolls(walk, "--soak", "1h", b=program)
     await walk.blocked("soaking", "")
     program.ill = True
-    command = {"skip": "upgrade skip b", "return": "upgrade abort --rollback"}.get(how)
+    command = {"skip": "upgrade skip b", "return": "rollback 1.0"}.get(how)
     if command is not None:
         await walk.obey("unhealthy_after", "b", command=command)
     else:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import time
+from unittest.mock import ANY
 
 import aiohttp
 import pytest
@@ -227,11 +228,19 @@ async def test_why_names_every_blocker():
             "since": "2026-05-28T18:26:40.123Z",
             "since_ms": NOW_MS - 2 * HOUR_MS,
             "evidence": "n2 has 1.0 installed, the newest is 2.0",
-            "remedy": "install 2.0 on n2, or exclude it if it is gone for good",
+            "remedy": "install 2.0 on n2; or exclude it if it is gone for good: peerupgrade exclude"
+            " n2 --confirm-stopped --reason gone",
             "in_progress": False,
             "urgent": False,
             "actions": ["exclude"],
+            "ways": ANY,
+            "plural": "",
         }
+    ]
+    ways = answer["blockers"][0]["ways"]
+    assert [(way["act"], way["nodes"]) for way in ways] == [
+        ("install", ["n2"]),
+        ("exclude", ["n2"]),
     ]
 
 

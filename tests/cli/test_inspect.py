@@ -47,7 +47,7 @@ def test_status_fits_one_screen(run, node):
     lines = dict(re.split(r" {2,}", line, maxsplit=1) for line in out.splitlines())
     assert lines == {
         "cluster": "blue, reported by n1",
-        "state": "In progress: n2 has 1.0 installed, the newest is 2.0",
+        "state": "Waiting: n2 has 1.0 installed, the newest is 2.0",
         "acting": "1.0, raising to 2.0",
         "data": "1.0",
         "settled": "yes",
@@ -217,11 +217,12 @@ def test_why_says_first_whether_an_operator_is_needed(run, node):
     code, out, err = run("why")
     assert (code, err) == (ExitCode.NOT_SETTLED, "")
     assert out.splitlines() == [
-        "state  In progress: waiting for n2",
+        "state  Waiting for n2",
         "",
         "older_version n2, for 2h",
         "    n2 has 1.0 installed, the newest is 2.0",
-        "    -> install 2.0 on n2, or exclude it if it is gone for good",
+        "    -> install 2.0 on n2; or exclude it if it is gone for good:",
+        "    peerupgrade exclude n2 --confirm-stopped --reason gone",
     ]
 
 

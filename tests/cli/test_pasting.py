@@ -20,7 +20,7 @@ KEYS = [
 
 def remedy(key):
     view = SimpleNamespace(parked={key: SimpleNamespace(at_ms=0, format=1, error="")})
-    return parked(SimpleNamespace(collection="notes", view=view))[0].action
+    return parked(SimpleNamespace(collection="notes", view=view))[0].remedy
 
 
 @pytest.fixture(autouse=True)

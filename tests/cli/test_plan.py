@@ -159,7 +159,7 @@ def test_blockers_of_a_plan_are_exit_5(run, node):
     heads = [line for line in out.splitlines() if re.match("hold|away|unreachable", line)]
     assert [head.split(",")[0].split()[0] for head in heads[1:]] == ["unreachable", "away", "hold"]
     assert "-> peerupgrade release" in out
-    assert "-> start n1 again, or exclude it if it is gone for good" in out
+    assert "-> start n1 again; or exclude it if it is gone for good" in out
 
 
 def test_an_intermediate_version_is_named_first(run, node):

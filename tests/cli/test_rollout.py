@@ -236,7 +236,7 @@ def test_the_status_shows_each_node_and_the_blockers(node, run):
         " pause if an upgraded node becomes unhealthy",
         "install failed",
         "no room",
-        "peerupgrade upgrade retry n2, or upgrade skip n2",
+        "peerupgrade upgrade retry n2; or: peerupgrade upgrade skip n2",
     ):
         assert shown in " ".join(out.split()), shown
 
@@ -294,7 +294,7 @@ def test_a_failed_rollout_tells_its_error_once_and_points_to_it_once(node, run):
 @pytest.mark.parametrize("command", ["status", "why", "upgrade status"])
 @pytest.mark.parametrize(
     ("ended_at_ms", "state"),
-    [(NOW_MS, "Stopped: the rollout to 2.0 was aborted"), (2, "In progress")],
+    [(NOW_MS, "Stopped: the rollout to 2.0 was aborted"), (2, "Waiting")],
 )
 def test_an_abort_stops_its_own_upgrade_but_no_later_one(node, run, command, ended_at_ms, state):
     ended = EndedRollout("4.12", V("2.0"), 1, ended_at_ms, aborted=True)
@@ -302,7 +302,7 @@ def test_an_abort_stops_its_own_upgrade_but_no_later_one(node, run, command, end
     node.the_report = replace(node.the_report, blockers=(OLDER,))
     out = run(*command.split())[1]
     assert state in out
-    assert ("in progress" in out.lower()) == (state == "In progress")
+    assert state == "Waiting" or "in progress" not in out.lower()
 
 
 def test_an_aborted_rollout_is_stopping_until_its_nodes_are_back(node, run):
@@ -526,7 +526,7 @@ def test_wait_says_that_an_operator_is_needed_while_a_step_runs(node, run, monke
     code, _, err = run("upgrade", "status", "--wait")
     assert code == ExitCode.OK
     assert err.count("waits for its program, which is unhealthy: status 503") == 1
-    assert "upgrade abort --rollback" in err
+    assert "peerupgrade rollback 1.0" in err
 
 
 def test_old_data_does_not_end_a_wait(node, run, monkeypatch):

@@ -9,6 +9,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
+from peerupgrade.core.model.ways import in_words
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
 from peerupgrade.core.raising.decision_filter import (
@@ -97,8 +98,8 @@ def test_a_member_that_has_just_returned_to_service_is_no_alarm():
     found = all_blockers(snapshot(record(), returned), 1_000_000)
     (fresh,) = without_false_alarms(found, 1_000_000)
     (late,) = without_false_alarms(found, 1_020_000)
-    assert (fresh.is_urgent, fresh.may_be_gone) == (False, False)
-    assert (late.is_urgent, late.may_be_gone) == (True, True)
+    assert (fresh.is_urgent, "exclude" in fresh.remedy) == (False, False)
+    assert (late.is_urgent, "exclude" in late.remedy) == (True, True)
 
 
 def test_a_member_gets_a_moment_to_reach_a_store_that_has_restarted():
@@ -110,7 +111,7 @@ def test_a_member_gets_a_moment_to_reach_a_store_that_has_restarted():
     (fresh,) = without_false_alarms(found, 1_000_000)
     (late,) = without_false_alarms(found, 1_020_000)
     assert (fresh.is_urgent, fresh.remedy) == (False, "wait a moment; if it lasts: start a again")
-    assert (late.is_urgent, late.may_be_gone) == (True, True)
+    assert (late.is_urgent, "exclude" in late.remedy) == (True, True)
 
 
 def test_no_raise_without_a_serving_member_to_convert_data():
@@ -339,4 +340,6 @@ def test_a_stopped_member_is_not_to_be_started_with_a_release_that_would_be_refu
 ):
     stopped = member("b", installed, membership=MembershipState.AWAY)
     blockers = all_blockers(snapshot(record("2.0"), member("a", "3.0"), stopped), 1_000_000)
-    assert [blocker.action for blocker in blockers if blocker.code == "away"] == [action]
+    assert [in_words(blocker.ways[:1]) for blocker in blockers if blocker.code == "away"] == [
+        action
+    ]

@@ -176,7 +176,7 @@ def test_a_node_in_maintenance_uses_the_budget_but_is_no_canary():
 def test_nobody_is_advised_to_install_an_aborted_release():
     shown = view(brought("a"), member("b"), rollout=None, rollout_end=ended(aborted=True))
     remedy = reason(shown, "older_version").remedy
-    assert ("abort --rollback" in remedy, "install" in remedy) == (True, False)
+    assert ("peerupgrade rollback 1.0" in remedy, "install" in remedy) == (True, False)
 
 
 # --- failed steps ---------------------------------------------------------------------------------

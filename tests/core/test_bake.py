@@ -171,4 +171,4 @@ def test_why_names_the_crashes_while_no_container_runs():
     state = snapshot(upgrading, crashes=(Crash("x", V("2.0"), 1, 2, 3),))
     (blocker,) = all_blockers(state, BEGAN_MS)
     assert "2.0 has crashed" in blocker.evidence
-    assert "roll back to 1.0" in blocker.remedy
+    assert "deploy 1.0 again" in blocker.remedy

@@ -195,15 +195,13 @@ def test_a_downgrade_gives_up_the_release_that_it_has_removed():
     work = at(TurnStep.UNDRAIN, TurnState.ENDED, version=V("1.0"), before=V("2.0"), restores=True)
     after = end_of(rollout(version=V("1.0"), downgrade=True), member("a", turn_progress=work))
     joined = view(member("a"), member("b", "2.0"), rollout=None, rollout_end=after.rollout_end)
-    assert reason(joined, "older_version").remedy.startswith(
-        "2.0 was given up; to remove it from b: peerupgrade rollback 1.0"
-    )
+    assert reason(joined, "older_version").remedy == "peerupgrade rollback 1.0"
 
 
 def test_nobody_is_advised_to_install_a_release_that_an_earlier_rollout_has_given_up():
     last = ended("2.1", rollback=True, given_up=(V("2.0"), V("2.1")))
     remedy = reason(view(*having("1.0", "2.0"), rollout=None, rollout_end=last), "older_version")
-    assert remedy.remedy.startswith("2.0 was given up; to remove it from b: peerupgrade upgrade")
+    assert remedy.remedy.startswith("to go back: peerupgrade rollback 1.0")
 
 
 # --- the hold of an abort -------------------------------------------------------------------------
@@ -354,7 +352,7 @@ def test_a_node_that_has_undone_a_failed_takeover_does_not_make_the_release_look
     paused = rollout(pause=Hold("a", "a: restart failed", 1))
     told = reason(view(member("a", turn_progress=undone), rollout=paused), "rollout_paused")
     assert "no fault" not in told.evidence
-    assert "abort --rollback" in told.remedy
+    assert "peerupgrade rollback 1.0" in told.remedy
 
 
 def test_why_keeps_naming_a_node_that_serves_without_its_verify_step():

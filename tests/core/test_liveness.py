@@ -115,12 +115,12 @@ def told(one, blockers=(), **evidence):
 def test_only_a_member_that_may_be_gone_is_offered_for_exclusion():
     (dead,) = told(silent_for(60))
     assert dead.evidence == "a is unreachable; it last reached the store 60 s ago"
-    assert (dead.since_ms, dead.may_be_gone) == (NOW_MS - 60_000, True)
+    assert (dead.since_ms, "exclude" in dead.remedy) == (NOW_MS - 60_000, True)
     waits = [unresponsive(record(), member("a"))]
     (cut_off,) = told(silent_for(60), waits, answering={"a"})
-    assert (cut_off.code, cut_off.may_be_gone) == ("store_unreachable", False)
+    assert (cut_off.code, "exclude" in cut_off.remedy) == ("store_unreachable", False)
     (slow,) = told(silent_for(1), waits, **GOSSIP["is broken"])
-    assert not slow.may_be_gone
+    assert "exclude" not in slow.remedy
 
 
 def test_a_dead_container_needs_no_operator():

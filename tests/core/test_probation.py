@@ -73,7 +73,7 @@ def test_operators_see_until_when_it_can_be_taken_back():
         " back"
     )
     assert trying.remedy == (
-        "wait 60 s; to take it back: peerupgrade upgrade pause --reason errors"
+        "wait 60 s; or, to take it back: peerupgrade upgrade pause --reason errors"
     )
     before = raising(upgraded("a"), floor=V("1.0"), rollout=replace(TRYING, on_probation=False))
     (held,) = raise_blockers(before, NOW_MS)

@@ -84,7 +84,7 @@ def test_a_drained_member_is_a_blocker_with_or_without_a_rollout(step):
             if one.code == "drained"
         ]
         assert (told.subject, "503" in told.evidence) == ("a", True)
-        again = "undrain is repeated by itself" in told.remedy
+        again = "start the agent of a again" in told.remedy
         assert again == (step is TurnStep.UNDRAIN)
     in_turn = rollout(turn(abandoned=True))
     assert "drained" not in codes(view(left, rollout=in_turn))
@@ -136,7 +136,7 @@ def test_a_program_that_became_unhealthy_pauses_the_rollout():
     told = view(*shown.members.values(), rollout=paused)
     assert rollout_decision(told, NOW_MS, {"c"}) is None
     assert codes(told) == [("rollout", ""), ("unhealthy_after", "a")]
-    assert "fix it, then: peerupgrade upgrade resume; or" in remedy_for(told, "a")
+    assert "fix the program of a, then: peerupgrade upgrade resume; or" in remedy_for(told, "a")
     assert "upgrade resume" not in remedy_for(shown, "a")
     assert refused(told, ResumeRollout("ann")) == "unhealthy"
     left = apply_command(told, SkipNode("a", "ann")).rollout
@@ -167,7 +167,7 @@ def test_an_upgraded_member_that_becomes_unreachable_pauses_the_rollout():
         str(one.code) for one in find_blockers(paused, NOW_MS, are_down({"a"}))
     }
     remedy = remedy_for(paused, "a", {"a"})
-    ways = "start a again, then", "upgrade skip a", "upgrade abort --rollback", "exclude it"
+    ways = "start a again, then", "upgrade skip a", "peerupgrade rollback 1.0", "exclude it"
     assert all(words in remedy for words in ways)
     assert codes(paused) == [("rollout", ""), ("rollout_paused", "")]  # it answers again
     for ends in ({"rollback": 1}, {"aborted": 1}):  # then it is not judged, and a person paused it
@@ -209,7 +209,7 @@ def test_a_node_that_waits_for_its_program_says_what_the_probe_answers(found, co
     ]
     assert (str(told.code), words in told.evidence) == (code, True)
     assert ("no action needed" in told.remedy) == (code == "step_runs")
-    assert "upgrade abort --rollback" in told.remedy
+    assert "peerupgrade rollback 1.0" in told.remedy
     assert "exclude" not in told.remedy
 
 

@@ -94,7 +94,7 @@ def test_a_stage_ends_after_its_time_or_with_a_resume():
     assert next_member(first, NOW_MS) is None
     assert rollout_decision(first, NOW_MS + 9_999, ()) is None
     (waits,) = [one for one in find_blockers(first, NOW_MS) if one.code == "stage"]
-    assert waits.remedy == "wait 10 s; or go on now: peerupgrade upgrade resume"
+    assert waits.remedy == "wait 10 s; or, to go on now: peerupgrade upgrade resume"
     ended = rollout_decision(first, NOW_MS + 10_000, ())
     assert (ended.kind, ended.record.rollout.stages_done) == (DecisionKind.STAGE_ENDED, 1)
     assert apply_command(first, ResumeRollout("ann")).rollout.stages_done == 1

@@ -276,7 +276,7 @@ def test_blockers_show_the_current_step(work, code):
 def test_only_an_agent_is_to_be_sent_sighup_after_an_installation_by_hand():
     """The signal ends a program that embeds its node, and the store cannot tell the two apart."""
     waits = step_manual(member("a"), at(state=TurnState.WAITING))
-    assert "start its program again; if a is an agent, then send it SIGHUP;" in waits.action
+    assert "start its program again; if a is an agent, then send it SIGHUP;" in waits.remedy
 
 
 @pytest.mark.parametrize("upgraded", [False, True])

@@ -210,7 +210,7 @@ def test_half_a_release_stays_out_of_service_if_it_cannot_be_undone(begin):
     assert work.is_out_of_service
     assert is_stopped(work, skipping.turns[0])
     shown = view(member("a", installed="2.0", turn_progress=work), rollout=skipping)
-    assert any("install 1.0 on it by hand" in one.action for one in find_blockers(shown, NOW_MS))
+    assert any("install 1.0 on a, then" in one.remedy for one in find_blockers(shown, NOW_MS))
     made.membership.config = replace(made.membership.config, installed=OLD)
     assert [run.order.progress.step for run in skip_now(2)[1]] == [TurnStep.RESTART]
 

@@ -44,7 +44,7 @@ async def roll_out(cluster, status, *, lasts_s, undrain_s=0, drain_s=0, every_s=
         await cluster.advance(seconds=every_s)
         record = cluster.store.state.record
         for blocker in (await nodes[0].operations.report()).blockers if every_s > 1 else ():
-            assert "warm up" not in blocker.evidence or blocker.action == "no action needed"
+            assert "warm up" not in blocker.evidence or blocker.remedy == "no action needed"
         if record.rollout is None or record.rollout.pause:
             break
     if len(turns) > 1:

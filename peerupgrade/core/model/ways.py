@@ -58,8 +58,8 @@ class If(StrEnum):
 
     ALWAYS = ""
     LASTS = "if it lasts"
-    GONE = "if {nodes} {is} gone for good"
-    STOPPED = "if {nodes} {is} gone for good, and no program there is still serving"
+    GONE = "exclude {them} if {they are} gone for good"
+    STOPPED = f"{GONE} (check first, because a program there may still be serving)"
     REPLACED = "if that node and its state directory are gone for good"
     TRUSTED = "if the release is not at fault"
     DISPENSABLE = "if its work is done, or can be left to a newer release"
@@ -161,7 +161,7 @@ def in_words(ways: Iterable[Way]) -> str:
         words = _words(way)
         if text and way.condition == If.LASTS:
             text += "; "
-        elif text and (way.condition or way.purpose):
+        elif text and words.startswith(("if ", "to ", "once ")):
             text += "; or, "
         elif text:
             text += "; or: " if words.startswith("peerupgrade ") else "; or "
@@ -181,7 +181,8 @@ def _words(way: Way) -> str:
         text = f"{lead}: {text}"
     if names:
         text = text.replace("{nodes}", names_in_prose(names)).replace("{node}", names[0])
-        text = text.replace("{is}", "is" if len(names) == 1 else "are")
+        them, they_are = ("it", "it is") if len(names) == 1 else ("them", "they are")
+        text = text.replace("{them}", them).replace("{they are}", they_are)
     for following in map(_words, way.then):
         text += f", then{':' if following.startswith('peerupgrade ') else ''} {following}"
     return text

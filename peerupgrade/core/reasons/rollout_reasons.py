@@ -95,7 +95,9 @@ def ways_to_end(rollout: Rollout) -> Ways:
     if rollout.phase is RolloutPhase.ABORTED:
         return wait("wait until those nodes serve again"), run(Act.ABORT, "--now"), ROLL_BACK
     if rollout.pause is not None:
-        ends = () if rollout.rollback else (_ABORT.to("end it"), ROLL_BACK)
+        ends = (
+            () if rollout.phase is RolloutPhase.ROLLING_BACK else (_ABORT.to("end it"), ROLL_BACK)
+        )
         return ASK_WHY, *ends
     if rollout.phase is RolloutPhase.ROLLING_BACK:
         return wait("wait until every node has the last good release"), ASK_WHY
@@ -364,7 +366,7 @@ def step_manual(member: Member, progress: TurnProgress) -> Blocker:
     name, what = member.id, f"it has {progress.before}, and {progress.version} is to be installed"
     words = (
         f"install {progress.version} on {{nodes}} and start its program again;"
-        " if it is an agent, then send it SIGHUP"
+        " if {node} is an agent, then send it SIGHUP"
     )
     do = install(progress.version, name, words=words)
     if progress.kind.keeps_version:

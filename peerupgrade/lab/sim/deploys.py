@@ -9,7 +9,7 @@ release may have no node at all, as before the adoption of peerupgrade.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from math import inf
@@ -72,6 +72,10 @@ class _Platform(World):
         """Replace a container. A version that was never deployed stands for a fix."""
         self.release = self.deployed.get(version, self.release)
         self.restart(machine)
+
+    def is_repairable(self, machines: Sequence[Machine]) -> bool:
+        """What a container does wrong, its release does."""
+        return False
 
     def end_faults(self) -> None:
         """Let no contraction be due any more, because only the story runs them."""

@@ -146,7 +146,7 @@ def test_an_abort_stops_its_own_upgrade_but_no_later_one(open_page, reports):
     node, record = Replay(report), report.snapshot.record
     with serving(node) as (url, loop):
         page = open_page(f"{url}/ui")
-        for after_ms, state in ((1, "Stopped"), (-1, "In progress")):
+        for after_ms, state in ((1, "Stopped"), (-1, "Waiting")):
             aborted = replace(record.rollout, aborted=True)
             ended = EndedRollout.of(aborted, OLDER.since_ms + after_ms, all_left_out=False)
             over = replace(report.snapshot, record=replace(record, rollout=None, rollout_end=ended))

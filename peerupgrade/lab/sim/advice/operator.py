@@ -280,7 +280,7 @@ class Operator:
     def _ask(self, request: requests.Request) -> None:
         reply = self.world.execute(request, _BY) if self.world.store.up else None
         if not isinstance(reply, Done | Resolved):
-            raise RefusedError(f"the store answers {getattr(reply, 'rule', type(reply).__name__)}")
+            raise RefusedError(f"the store answers {reply}"[:200])
 
 
 def _answers(machine: Machine) -> bool:
