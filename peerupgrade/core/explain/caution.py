@@ -75,12 +75,11 @@ def with_caution(
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
     release, doubt = _bad_release(snapshot)
     for found in blockers:
+        # mutant: R80 last
         kept = tuple(way for way in found.ways if not _does_harm(way, snapshot, liveness))
-        blocker = replace(found, ways=kept or (_WAIT,))  # mutant: R80 last
-        if doubt and any(_spreads(way, release) for way in found.ways):
-            blocker = _going_back(
-                blocker, release, doubt, _spreads(found.ways[0], release)
-            )  # mutant: R80 spread
+        blocker = replace(found, ways=kept or (_WAIT,))
+        if doubt and any(_spreads(way, release) for way in found.ways):  # mutant: R80 spread
+            blocker = _going_back(blocker, release, doubt, _spreads(found.ways[0], release))
         yield blocker
 
 
@@ -130,8 +129,8 @@ def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
     if way.act == Act.SKIP and rollout is not None and rollout.kind is RolloutKind.DOWNGRADE:
         # A lower acting version needs every member's answer, so the rollback would stall.
         must_answer = rollout.version < snapshot.record.acting or not snapshot.record.is_settled
-        if must_answer and not all(map(liveness.is_alive, way.nodes)):
-            return True  # mutant: R80 skip
+        if must_answer and not all(map(liveness.is_alive, way.nodes)):  # mutant: R80 skip
+            return True
     return _takes_last(way, snapshot, liveness)
 
 

@@ -90,9 +90,10 @@ def explain(
         ]
     if any(one.code is store_refuses.code for one in own):  # it may refuse further nodes, too
         blockers = [one for one in blockers if one.code is not forming.code]
+    # mutant: R80 store
     if outage := [one for one in own if one.code is store_unreachable.code]:
         # All else is known from before the outage, or follows from it. No command works meanwhile.
-        ways = (wait("wait until the store answers again"),)  # mutant: R80 store
+        ways = (wait("wait until the store answers again"),)
         others = (one for one in (*blockers, *own) if one not in outage)
         return [*outage, *(replace(one, ways=ways, is_passing=True) for one in others)]
     named = {(one.code, one.subject) for one in blockers} if own else ()

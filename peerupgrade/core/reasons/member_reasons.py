@@ -92,7 +92,8 @@ def too_new(record: FormedRecord, member: Member) -> Blocker:
         member.changed_at_ms,
         f"{member.id} supports {member.lowest} and newer; the cluster acts at {record.acting} and"
         f" its data is at {record.data}",
-        (install(record.acting, member.id, words=words),),
+        # A rollout would only install its release again.
+        (ROLL_BACK,) if record.rollout else (install(record.acting, member.id, words=words),),
     )
 
 

@@ -84,16 +84,26 @@ def _scenario(rng: Random, coverage: Coverage, *, tracing: bool) -> Story:
     return ScenarioRun(draw_scenario(rng), rng, coverage, tracing=tracing)
 
 
-def _stories(seed: int) -> dict[str, Callable[..., Story]]:
-    """Return the further stories of a seed, by the names of their random numbers."""
-    stories: dict[str, Callable[..., Story]] = {"release": _scenario, "series": Series}
-    stories |= {"way back alone": Unattended, "unattended": Outages}
-    name, kind = (("deploys", Deploys), ("peers", PeerStory), ("by hand", ByHand))[seed % 3]
-    return stories | {name: kind}
+# The further stories, by the names of their random numbers. Every seed has one of the last three.
+STORIES: dict[str, Callable[..., Story]] = {
+    "release": _scenario,
+    "series": Series,
+    "way back alone": Unattended,
+    "unattended": Outages,
+    "deploys": Deploys,
+    "peers": PeerStory,
+    "by hand": ByHand,
+}
 
 
-def _again(kind: Callable[..., Story], seed: int, name: str, *, tracing: bool) -> Story:
-    return kind(child(seed, name), Coverage(), tracing=tracing)
+def _stories(seed: int) -> list[str]:
+    names = list(STORIES)
+    return [*names[:-3], names[-3 + seed % 3]]
+
+
+def made_again(name: str, seed: int, *, tracing: bool = False) -> Story:
+    """Return a story of a seed, which counts for no coverage."""
+    return STORIES[name](child(seed, name), Coverage(), tracing=tracing)
 
 
 def run_seed(
@@ -135,10 +145,10 @@ def run_seed(
         world.agenda.look = None
         outcome.problem = _converge(world)
         upgrade.way_back.check(config, child(seed, "way back"))
-        for name, kind in {} if outcome.problem else _stories(seed).items():
-            story = kind(child(seed, name), checker.coverage, tracing=tracing)
+        for name in () if outcome.problem else _stories(seed):
+            story = STORIES[name](child(seed, name), checker.coverage, tracing=tracing)
             worlds.append(story.world)
-            moments.watch(partial(_again, kind, seed, name, tracing=tracing), story)
+            moments.watch(partial(made_again, name, seed, tracing=tracing), story)
             story.play()
         if not outcome.problem:
             rng = child(seed, "advice")

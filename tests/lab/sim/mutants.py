@@ -7,6 +7,16 @@ from tests.lab.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.lab.sim.tags import Mutant
 
 MUTANTS = [
+    Mutant("R79", "a command is advised although it would be refused", "pass", whole=True),
+    Mutant("R80 spread", "advice spreads a release that fails", "False"),
+    Mutant("R80 last", "advice takes down the last host that serves", "found.ways"),
+    Mutant("R80 skip", "a dead host is to be skipped in a downgrade", "False"),
+    Mutant("R80 dead", "the program of a dead host is to be repaired", "blocker"),
+    Mutant("R80 half", "advice interrupts the repair of half a release", "way"),
+    Mutant("R80 store", "a node is to be restarted because the store is down", "False"),
+    Mutant("R81", "a screen says that all goes well although it does not", "_IN_PROGRESS"),
+    Mutant("R81 lasts", "the advice to wait never ends", "blocker"),
+    Mutant("R81 no action", "no action is said to be needed while clients get errors", "first"),
     Mutant("R73", "the first acknowledgement raises the version", "False"),
     Mutant("R73 start", "the store counts the word of an earlier start", part="incarnation"),
     Mutant("R73 floor", "the store counts an acknowledgement of another floor", part="floor"),

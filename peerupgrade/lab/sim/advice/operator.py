@@ -279,7 +279,11 @@ class Operator:
 
     def _ask(self, request: requests.Request) -> None:
         reply = self.world.execute(request, _BY) if self.world.store.up else None
-        if not isinstance(reply, Done | Resolved):
+        # An exclusion holds even if the reply adds that some partitions have yet to learn of it.
+        is_excluded = (
+            isinstance(request, requests.Exclude) and request.id not in self.state().members
+        )
+        if not (is_excluded or isinstance(reply, Done | Resolved)):
             raise RefusedError(f"the store answers {reply}"[:200])
 
 

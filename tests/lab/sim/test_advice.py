@@ -1,0 +1,61 @@
+"""An operator who follows the advice literally gets through, and does no harm (S64-S67)."""
+
+from functools import partial
+
+import pytest
+
+from peerupgrade.api import concerns
+from peerupgrade.core.explain import missing_members, why
+from peerupgrade.core.rollout import offers
+from peerupgrade.lab.sim.advice.following import Following, Moments
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.seed_plan import child
+from peerupgrade.lab.sim.seed_run import STORIES, made_again
+
+
+def follow(story, seed, times=2):
+    """Follow the advice from moments of a story, and return what was followed."""
+    make, moments, pairs = partial(made_again, story, seed), Moments(), set()
+    played = make()
+    moments.watch(make, played)
+    played.play()
+    for time in range(times):
+        rng = child(seed, f"advice{time}")
+        following = Following(moments.replay(rng), rng, Coverage())
+        following.play()
+        pairs |= following.pairs
+    return pairs
+
+
+@pytest.mark.parametrize("story", STORIES)
+def test_the_advice_leads_through(story):
+    pairs = set().union(*(follow(story, seed) for seed in range(3)))
+    assert any(act != "wait" for _, _, act in pairs)
+
+
+def test_looking_does_not_change_a_story():
+    watched, alone = (made_again("by hand", 1, tracing=True) for _ in range(2))
+    Moments().watch(None, watched)
+    watched.play()
+    alone.play()
+    assert watched.world.trace == alone.world.trace
+
+
+@pytest.mark.parametrize(
+    ("invariant", "module", "name", "as_released"),
+    [
+        ("S64", offers, "_accepted", lambda _snapshot, way, _scheme: way),
+        ("S65", missing_members, "_for_the_dead", lambda blocker: blocker),
+        ("S66", why, "with_caution", lambda blockers, *_: blockers),
+        ("S67", concerns, "_DEGRADED", "In progress"),
+    ],
+)
+def test_each_check_fails_without_its_rule(monkeypatch, invariant, module, name, as_released):
+    def follow_many():
+        for seed in range(100):
+            follow("by hand", seed, times=4)
+
+    monkeypatch.setattr(module, name, as_released)
+    with pytest.raises(ViolationError, match=f"^{invariant}"):
+        follow_many()
