@@ -112,6 +112,7 @@ def _print(campaign: Campaign) -> None:
         f"{campaign.seeds} seeds, {campaign.simulated_s:,.0f} simulated seconds,"
         f" {campaign.events:,} events, {campaign.raises:,} raises; {len(campaign.failed)} failed"
     )
+    print(f"{len(campaign.followed):,} different pairs of state and advice were followed")
     print(f"took {campaign.took_s:,.0f} s, {campaign.speed:,.0f} times as fast as real time")
     if gaps := _gaps(campaign):
         print_message(

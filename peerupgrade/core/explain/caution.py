@@ -31,6 +31,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, Ways, wait
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.reasons.codes import Blocker
+from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import pending_names
 
@@ -138,7 +139,8 @@ def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
     """True if a way would stop the only member that serves, while the cluster has others."""
     if way.act == Act.CHANGE and way.arguments[0] == "--budget":
         return int(way.arguments[1]) >= len(snapshot.members)
-    if way.act not in (Act.INSTALL, Act.SKIP) or len(way.nodes) != 1 or len(snapshot.members) == 1:
+    is_about_one = way.act in (Act.INSTALL, Act.SKIP) and len(way.nodes) == 1
+    if not (is_about_one or way.act == Act.RESUME) or len(snapshot.members) == 1:
         return False
     idle = groups.names_where(snapshot, _is_idle, groups.record_without_turns(snapshot))
     down = idle | liveness.unreachable
@@ -147,6 +149,8 @@ def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
     (last,) = snapshot.members.keys() - down
     if way.act == Act.INSTALL:
         return way.nodes == (last,)
+    if way.act == Act.RESUME and has_rollout(snapshot) and rollout_budget(snapshot) <= len(down):
+        return False
     return way.nodes != (last,) and last in pending_names(snapshot)  # a skip frees the budget
 
 

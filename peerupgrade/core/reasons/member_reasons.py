@@ -85,6 +85,8 @@ def below_acting(record: ClusterRecord, member: Member) -> Blocker:
 @reason("Install the version that comes in between.", Trait.MEMBER)
 def too_new(record: FormedRecord, member: Member) -> Blocker:
     """The installed version cannot work at the acting version."""
+    rollout = record.rollout  # it would only install its release again
+    is_rolled_out = rollout and rollout.phase.goes_forward and rollout.version == member.installed
     words = f"install a version on {{nodes}} that still supports {min(record.acting, record.data)}"
     return Blocker(
         too_new.code,
@@ -92,8 +94,7 @@ def too_new(record: FormedRecord, member: Member) -> Blocker:
         member.changed_at_ms,
         f"{member.id} supports {member.lowest} and newer; the cluster acts at {record.acting} and"
         f" its data is at {record.data}",
-        # A rollout would only install its release again.
-        (ROLL_BACK,) if record.rollout else (install(record.acting, member.id, words=words),),
+        (ROLL_BACK,) if is_rolled_out else (install(record.acting, member.id, words=words),),
     )
 
 

@@ -29,6 +29,7 @@ class Campaign:
             before or after an action such as a write to disk.
         exercised: For each invariant (a safety rule that must always hold), the number of
             situations in which it could have broken.
+        followed: The pairs of a state and the advice that was followed from it.
     """
 
     seeds: int = 0
@@ -39,6 +40,7 @@ class Campaign:
     fired: Counter[str] = field(default_factory=Counter)
     sprung: Counter[str] = field(default_factory=Counter)
     exercised: Counter[str] = field(default_factory=Counter)
+    followed: set[tuple[str, str, str]] = field(default_factory=set)
     failed: list[SeedResult] = field(default_factory=list)
 
     def add(self, outcome: SeedResult) -> None:
@@ -50,6 +52,7 @@ class Campaign:
         self.fired += outcome.fired
         self.sprung += outcome.sprung
         self.exercised += outcome.exercised
+        self.followed |= outcome.followed
         if outcome.problem:
             self.failed.append(outcome)
 

@@ -43,17 +43,19 @@ def test_looking_does_not_change_a_story():
 
 
 @pytest.mark.parametrize(
-    ("invariant", "module", "name", "as_released"),
+    ("invariant", "module", "name", "as_released", "first"),
     [
-        ("S64", offers, "_accepted", lambda _snapshot, way, _scheme: way),
-        ("S65", missing_members, "_for_the_dead", lambda blocker: blocker),
-        ("S66", why, "with_caution", lambda blockers, *_: blockers),
-        ("S67", concerns, "_DEGRADED", "In progress"),
+        ("S64", offers, "_accepted", lambda _snapshot, way, _scheme: way, 16),
+        ("S65", missing_members, "_for_the_dead", lambda blocker: blocker, 36),
+        ("S66", why, "with_caution", lambda blockers, *_: blockers, 0),
+        ("S67", concerns, "_DEGRADED", "In progress", 0),
     ],
 )
-def test_each_check_fails_without_its_rule(monkeypatch, invariant, module, name, as_released):
+def test_each_check_fails_without_its_rule(
+    monkeypatch, invariant, module, name, as_released, first
+):
     def follow_many():
-        for seed in range(100):
+        for seed in range(first, first + 100):  # the first one shows it, unless the stories change
             follow("by hand", seed, times=4)
 
     monkeypatch.setattr(module, name, as_released)

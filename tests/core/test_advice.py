@@ -1,0 +1,118 @@
+"""What is advised in states where the obvious advice would do harm (R79-R81)."""
+
+import pytest
+
+from peerupgrade.api.concerns import make_headline
+from peerupgrade.api.structs.status import Blocker
+from peerupgrade.api.structs.upgrade import Rollout
+from peerupgrade.core.explain.why import explain
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
+from peerupgrade.core.model.member import Health, HealthState, ProcessReport
+from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.ways import Act, If
+from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
+from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.core.rollout.offers import carry_out
+from peerupgrade.errors import RefusedError
+from tests.core.builders import V, are_down, member
+from tests.core.rollouts import NOW_MS, at, brought, health, rollout, turn, view
+
+FAILS = ProcessReport(failed=19, answered=20)
+
+
+def told(shown, dead=(), own=()):
+    return explain(shown, NOW_MS, are_down(set(dead)), None, own)
+
+
+def acts(blockers, subject):
+    return [way.act for one in blockers if one.subject == subject for way in one.ways]
+
+
+@pytest.mark.parametrize("fault", [{"health": health()}, {"process": FAILS}])
+def test_a_release_that_fails_after_a_deploy_by_hand_is_taken_back(fault):
+    shown = view(
+        member("a", "2.0", **fault), member("b"), member("c"), rollout=None, level=HIGHEST_LEVEL
+    )
+    older = next(one for one in told(shown) if one.subject == "b")
+    assert older.evidence.endswith("2.0 fails on a")
+    assert older.remedy.startswith("to go back: peerupgrade rollback 1.0")
+    assert Act.INSTALL not in acts(told(shown), "b")
+
+
+def test_a_release_that_works_is_to_be_installed_unless_only_that_host_serves():
+    shown = view(member("a", "2.0"), member("b"), rollout=None)
+    assert acts(told(shown), "b")[0] == Act.INSTALL
+    assert Act.INSTALL not in acts(told(shown, dead="a"), "b")
+
+
+def test_going_on_with_a_failing_release_comes_last_and_has_a_condition():
+    paused = rollout(pause=Hold("a", "unhealthy", 1))
+    shown = view(brought("a", health=health()), member("b"), member("c"), rollout=paused)
+    (blocker,) = (one for one in told(shown) if one.subject == "a")
+    assert [(way.act, way.condition) for way in blocker.ways][1:] == [
+        (Act.ROLLBACK, ""),
+        (Act.SKIP, If.TRUSTED),
+    ]
+
+
+def test_the_refusal_of_a_hotfix_names_only_commands_that_are_accepted():
+    restart = rollout(task="restart", version=V("1.0"), pause=Hold("a", "unhealthy", 1))
+    with pytest.raises(RefusedError) as refused:
+        carry_out(view(member("a"), member("b"), rollout=restart), StartRollout(V("2.1"), "ann"))
+    assert [way.act for way in refused.value.ways] == [Act.LOOK, Act.ABORT]
+
+
+def test_a_dead_host_is_to_be_started_or_excluded_whatever_it_has_last_reported():
+    shown = view(member("a", "2.0", health=health()), member("b"), rollout=None)
+    assert {one.ways[0].act for one in told(shown, dead="a") if one.subject == "a"} == {Act.START}
+
+
+def test_a_dead_host_is_not_to_be_skipped_while_the_acting_version_must_fall():
+    back = rollout(version=V("0.9"), downgrade=True, lowers_later=True)
+    shown = view(member("a"), member("b"), member("c"), rollout=back)
+    assert acts(told(shown, dead="a"), "a") == [Act.START, Act.EXCLUDE]
+
+
+def test_the_repair_of_half_a_release_is_not_to_be_interrupted():
+    def ways(**changes):
+        work = at(TurnStep.INSTALL, TurnState.RUNNING, **changes)
+        members = member("a", turn_progress=work), member("b"), member("c")
+        return acts(told(view(*members, rollout=rollout(turn("a")))), "a")
+
+    assert Act.SKIP in ways()
+    assert Act.SKIP not in ways(undo_began=TurnStep.INSTALL, partly_installed=True)
+
+
+def test_while_the_store_is_down_nothing_else_is_to_be_done():
+    shown = view(member("a", "2.0"), member("b"), rollout=None)
+    own = no_quorum("a", (), 0), store_unreachable("a", "refused", 0)
+    first, *others = told(shown, dead="b", own=own)
+    assert first.code == "store_unreachable"
+    assert {way.act for one in others for way in one.ways} == {Act.WAIT}
+
+
+@pytest.mark.parametrize(("age_s", "first"), [(60, Act.WAIT), (400, Act.FIX)])
+def test_the_advice_to_wait_for_a_start_ends(age_s, first):
+    starting = member(
+        "a",
+        health=Health(HealthState.UNKNOWN, required=True),
+        health_since_ms=NOW_MS - age_s * 1000,
+    )
+    assert acts(told(view(starting, member("b"), rollout=None)), "a")[0] == first
+
+
+@pytest.mark.parametrize(("process", "is_said"), [(ProcessReport(), True), (FAILS, False)])
+def test_no_action_needed_is_not_said_while_requests_fail(process, is_said):
+    shown = view(member("a", process=process), member("b"), rollout=rollout())
+    assert any("no action needed" in one.remedy for one in told(shown)) == is_said
+
+
+def test_the_headline_promises_progress_only_if_waiting_suffices_and_nothing_fails():
+    running = Rollout(done=1, total=3)
+    assert make_headline((), running).text.startswith("In progress")
+    failing = make_headline((), running, failing=["a is unhealthy"])
+    assert failing.text == "Degraded: a is unhealthy; 1 of 3 nodes is done"
+    held = view(member("a"), rollout=None, hold=Hold("ann", "audit", 1))
+    sent = [Blocker.of(one, urgent=one.is_urgent) for one in told(held)]
+    assert make_headline(sent, None).text == "Waiting: ann holds the acting version: audit"
