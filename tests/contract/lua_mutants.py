@@ -99,6 +99,7 @@ _CHANGES = {
         ("R29 old version", "< tonumber(record.raised_revision)", "< 0"),
         ("R30 age", "age_ms > tonumber(known)"),
         ("R75 age", "tonumber(known) >= lifted"),
+        ("R75 again", "tonumber(record.epoch) < first"),
         ("R30 gap", "known + NUMBER_GAP", "known"),
         ("R30 anonymous", "is_anonymous"),
         ("R35 list", "not continues(listed, known)"),

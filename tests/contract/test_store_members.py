@@ -1,8 +1,10 @@
 """Joining, reporting and leaving: every store answers as `adapters.memory_store` says."""
 
+import asyncio
+
 import pytest
 
-from peerupgrade.core.messages.locks import AcquireLock
+from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import (
     Admitted,
     Attached,
@@ -539,6 +541,16 @@ class TestAttach:
         await stage.flush()
         restored = (await stage.side.store.call(attaching)).view.record
         assert restored.epoch > old.lifted_epoch + HOUR_MS / 2
+
+    @pytest.mark.asyncio
+    async def test_a_lift_counts_the_age_of_the_cluster(self, stage):
+        await formed(stage)
+        await asyncio.sleep(0.05)
+        lifted = stage.state.record.lifted_epoch
+        await stage.ask_lock(ReleaseLock("m1"))
+        await stage.ask_lock(AcquireLock("n1", HOUR_MS))
+        claimed = await stage.side.store.call(Claim("n", "n1", lifted))
+        assert claimed.epoch >= lifted + 50
 
     @pytest.mark.asyncio
     async def test_replaces_a_cluster_that_has_not_formed(self, stage):

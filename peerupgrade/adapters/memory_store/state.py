@@ -495,6 +495,7 @@ class Transaction:
         """
         first = record.lifted_epoch if known >= record.lifted_epoch else 0  # mutant: R75 age
         used = known - first
+        skips |= record.epoch < first  # the store may have lost an earlier lift; mutant: R75 again
         later = self.skip_forgotten_numbers(used, record) if skips else self.next_number(used)
         return first + later
 

@@ -154,3 +154,14 @@ def test_only_a_master_with_a_job_lifts_the_epoch_and_then_the_clock_counts():
     cluster.restart_store()
     cluster.run(10.0)
     assert cluster.seen.record.epoch > 10**6 + 60_000
+
+
+def test_a_lift_that_the_store_has_lost_is_exceeded_by_the_next():
+    cluster = Cluster()
+    created = replace(cluster.store.state.record, created_at_ms=EPOCHS_BEGIN_MS + 10**6)
+    cluster.store.state.record, cluster.store.skew_ms = created, EPOCHS_BEGIN_MS
+    cluster.run(60.0)  # as if an earlier master with a job had run meanwhile
+    master = cluster.machines[cluster.seen.record.master]
+    cluster.feed(master, ProcessSeen(ProcessReport(jobs=(JOB,))))
+    cluster.run(5.0)
+    assert master.node.jobs.running.epoch > 10**6 + 60_000

@@ -100,6 +100,9 @@ end
 local function epoch_after(known, advance)
   local lifted = record.created_at_ms - EPOCHS_BEGIN_MS
   local first = tonumber(known) >= lifted and math.max(0, lifted) or 0
+  if tonumber(record.epoch) < first then -- the store may have lost an earlier lift
+    advance = skip_forgotten_numbers
+  end
   return first + advance(known - first)
 end
 
