@@ -8,9 +8,11 @@ elsewhere. All advice therefore passes through here, where the whole cluster is 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import cache, partial
 
 from msgspec.structs import replace
 
+from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
@@ -28,7 +30,7 @@ from peerupgrade.core.model.service import (
 )
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, Ways, wait
+from peerupgrade.core.model.ways import ROLL_BACK, ROLL_OUT_FIX, Act, If, Way, wait
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import rollout_budget
@@ -37,7 +39,6 @@ from peerupgrade.core.rollout.members import pending_names
 
 _INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
-_WAIT = wait("wait until another node serves")
 _TRIES_RELEASE = (TurnStep.RESTART, TurnStep.RETURN, TurnStep.VERIFY)
 
 
@@ -74,55 +75,50 @@ def with_caution(
     blockers: Iterable[Blocker], snapshot: FormedSnapshot, liveness: Liveness
 ) -> Iterator[Blocker]:
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
-    release, doubt = _bad_release(snapshot)
-    for found in blockers:
+    ahead = _release_ahead(snapshot)
+    doubt_about = cache(partial(_doubt, snapshot))
+
+    def doubt(way: Way) -> str:
+        if way.act in _INSTALLS:
+            return doubt_about(format_version(snapshot.record.scheme, way.arguments[0]))
+        return doubt_about(ahead) if way.act in _GOES_ON and not way.condition else ""
+
+    for blocker in blockers:
         # mutant: R80 last
-        kept = tuple(way for way in found.ways if not _does_harm(way, snapshot, liveness))
-        blocker = replace(found, ways=kept or (_WAIT,))
-        if doubt and any(_spreads(way, release) for way in found.ways):  # mutant: R80 spread
-            blocker = _going_back(blocker, release, doubt, _spreads(found.ways[0], release))
-        yield blocker
+        ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
+        risky = [way for way in ways if doubt(way)]  # mutant: R80 spread
+        ways = [way for way in ways if way not in risky]
+        ways += [way.only(If.TRUSTED) for way in risky if way.act in _GOES_ON]
+        if why := doubt(blocker.ways[0]):
+            yield replace(blocker.noting(why, why), ways=(ROLL_BACK, ROLL_OUT_FIX, *ways))
+        else:
+            yield replace(blocker, ways=tuple(ways) or (wait("wait until another node serves"),))
 
 
-def _bad_release(snapshot: FormedSnapshot) -> tuple[Version | None, str]:
-    """Return the release that the cluster is heading for, and what speaks against it, or ""."""
-    record, release = snapshot.record, highest_installed(snapshot)
-    if record.rollout is not None and not record.rollout.kind.keeps_versions:
-        if record.rollout.phase is RolloutPhase.ROLLING_BACK:
-            return None, ""
-        release = record.rollout.version
-    if release is None or (release <= record.acting and record.rollout is None):
-        return None, ""
+def _release_ahead(snapshot: FormedSnapshot) -> Version | None:
+    """Return the release that the cluster gets if it goes on; None during a rollback."""
+    rollout = snapshot.record.rollout
+    if rollout is None or rollout.kind.keeps_versions:
+        return highest_installed(snapshot)
+    return None if rollout.phase is RolloutPhase.ROLLING_BACK else rollout.version
+
+
+def _doubt(snapshot: FormedSnapshot, release: Version | None) -> str:
+    """Say what speaks against a release, or return "". The active one is needed in any case."""
+    record = snapshot.record
+    if release is None or release <= record.acting:
+        return ""
     if is_given_up(record, release):
-        holders = groups.names_where(snapshot, _has, release)
-        return (
-            release,
-            f"{release} was given up, and is on {groups.join_members(snapshot, holders)}",
-        )
+        holders = groups.join_members(snapshot, groups.names_where(snapshot, _has, release))
+        return f"{release} was given up" + (f", and is on {holders}" if holders else "")
     if failing := groups.names_where(snapshot, _fails_with, release):
-        return release, f"{release} fails on {groups.join_members(snapshot, failing)}"
-    if record.rollout is None and groups.names_where(snapshot, _is_too_new, release, record.data):
-        return release, f"{release} does not support {record.data}"
+        return f"{release} fails on {groups.join_members(snapshot, failing)}"
+    if groups.names_where(snapshot, _is_too_new, release, record.acting):
+        return f"{release} does not support {record.acting}"
     if has_rollout(snapshot) and failed_bystanders(snapshot):
-        return release, f"older nodes fail beside {release}"
+        return f"older nodes fail beside {release}"
     is_crashing = any(crash.installed == release for crash in snapshot.crashes)
-    return release, f"{release} has crashed" if is_crashing else ""
-
-
-def _spreads(way: Way, release: Version | None) -> bool:
-    if way.act in _INSTALLS:
-        return way.arguments[0] == str(release)
-    return way.act in _GOES_ON and not way.condition
-
-
-def _going_back(blocker: Blocker, release: Version | None, doubt: str, was_first: bool) -> Blocker:
-    kept: Ways = tuple(way for way in blocker.ways if not _spreads(way, release) and way != _WAIT)
-    risky = [
-        way.only(If.TRUSTED) for way in blocker.ways if way.act in _GOES_ON and way not in kept
-    ]
-    if was_first:
-        blocker, kept = blocker.noting(doubt, doubt), (ROLL_BACK, ROLL_OUT_FIX, *kept)
-    return replace(blocker, ways=(*kept, *risky))
+    return f"{release} has crashed" if is_crashing else ""
 
 
 def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:

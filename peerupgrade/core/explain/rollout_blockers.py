@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from peerupgrade.core.liveness.conditions import condition_of
-from peerupgrade.core.liveness.verdicts import Liveness
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member, is_healthy
 from peerupgrade.core.model.names import sort_naturally
@@ -386,7 +386,8 @@ def _no_slot(
     else:
         slots = [slot.id for slot in idle if slot.id in snapshot.members]
         since_ms = _down_since_ms(snapshot, why)
-        yield reasons.budget_spent(member, budget, why, slots, since_ms)
+        dead = sort_naturally(why.keys() & liveness.names(Verdict.DOWN, Verdict.STOPPED))
+        yield reasons.budget_spent(member, budget, why, slots, since_ms, dead)
 
 
 def _down_since_ms(snapshot: FormedSnapshot, names: Collection[str]) -> int:

@@ -214,9 +214,8 @@ def _parked_ways(collection: str, key: str) -> Ways:
         retry = run(Act.RETRY_DATA, shell_arguments(collection))
         return fix("write or delete the record in your program"), retry.to("convert all again")
     return (
-        fix("write the record again"),
-        run(Act.RETRY_DATA, shell_arguments(collection, key)),
-        fix("write skip or delete in place of retry").to("give it up"),
+        fix("fix the cause").before(run(Act.RETRY_DATA, shell_arguments(collection, key))),
+        fix("write the record again, or give it up with skip or delete in place of retry"),
     )
 
 

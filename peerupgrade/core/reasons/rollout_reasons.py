@@ -28,6 +28,7 @@ from peerupgrade.core.model.ways import (
     NO_ACTION,
     ROLL_BACK,
     ROLL_OUT_FIX,
+    SEE_OTHERS,
     Act,
     If,
     Way,
@@ -683,7 +684,12 @@ def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
     "Wait, or return a forgotten slot: `peerupgrade slot return NODE --unused`.", Trait.EXPECTED
 )
 def budget_spent(
-    member: Member, budget: int, down: Mapping[str, str], slots: Sequence[str], since_ms: int
+    member: Member,
+    budget: int,
+    down: Mapping[str, str],
+    slots: Sequence[str],
+    since_ms: int,
+    dead: Sequence[str] = (),
 ) -> Blocker:
     """Other nodes are down or have the slots.
 
@@ -693,10 +699,10 @@ def budget_spent(
         down: A text such as "is down" for each member that counts.
         slots: The members that are up, and count only because a tool has their slot.
         since_ms: When the last of them went down.
+        dead: Those whose node does not run.
     """
-    ways = [_return_slot(name) for name in slots[:1]]
-    if dead := tuple(sorted(down.keys() - slots)):
-        ways[:0] = start(*dead), exclude(*dead)
+    ways = [start(*dead), exclude(*dead)] if dead else [] if slots else [SEE_OTHERS]
+    ways += [_return_slot(name) for name in slots[:1]]
     states = join_names([f"{name} {state}" for name, state in down.items()])
     return Blocker(
         budget_spent.code,

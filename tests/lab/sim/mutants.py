@@ -8,8 +8,8 @@ from tests.lab.sim.tags import Mutant
 
 MUTANTS = [
     Mutant("R79", "a command is advised although it would be refused", "pass", whole=True),
-    Mutant("R80 spread", "advice spreads a release that fails", "False"),
-    Mutant("R80 last", "advice takes down the last host that serves", "found.ways"),
+    Mutant("R80 spread", "advice spreads a release that fails", "[]"),
+    Mutant("R80 last", "advice takes down the last host that serves", "list(blocker.ways)"),
     Mutant("R80 skip", "a dead host is to be skipped in a downgrade", "False"),
     Mutant("R80 dead", "the program of a dead host is to be repaired", "blocker"),
     Mutant("R80 half", "advice interrupts the repair of half a release", "way"),
@@ -50,6 +50,7 @@ MUTANTS = [
     Mutant("R71 first", "a node that has just started offers dead peers", "evidence"),
     Mutant("R71 quarantine", "a shutdown is not announced to a restarted store", "False"),
     Mutant("R75", "epochs begin again in a new store", "0"),
+    Mutant("R75 again", "a second lift stays below the epochs of a lost one", "pass", whole=True),
     Mutant("R75 late", "a job that is registered late gets a low epoch", "False"),
     Mutant("R75 age", "a restored cluster stays below the one that replaced it", "0"),
     Mutant("R72 lost", "a job begins beside the master whose lock the store has lost", "0.0"),

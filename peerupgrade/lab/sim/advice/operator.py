@@ -11,17 +11,17 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 
-from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.api.concerns import shown_headline
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import member_list, upgrade_response
+from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.explain.node_status import for_visitor, local_blockers, node_status
 from peerupgrade.core.explain.why import explain
 from peerupgrade.core.liveness.verdicts import NO_EVIDENCE, judge
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import inputs, requests
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.replies import Done, Resolved
+from peerupgrade.core.messages.replies import Done, Failed, Reply, Resolved, SnapshotRead
 from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import Rollout
@@ -74,9 +74,18 @@ class Operator:
     # --- reading ----------------------------------------------------------------------------------
 
     def state(self) -> Snapshot:
-        """Return what the store has."""
-        store = self.world.store
-        return snapshot(store.state, store.now_ms(self.world.agenda.now_s), store.identity)
+        """Return what the store has, or had last, without leaving a trace in the simulation."""
+        world, now_s = self.world, self.world.agenda.now_s
+
+        def answer(question: Question) -> Reply:
+            server = world.server_of(question.place)
+            if server is not world.store and not server.up:
+                return Failed("timed out")
+            return server.execute(question.request, now_s)[0]
+
+        reply = execute_dialogue(requests.ReadSnapshot(), world.store.state.record, answer)
+        assert isinstance(reply, SnapshotRead)
+        return reply.snapshot
 
     def why(self) -> ClusterReport:
         """Ask a running node, if there is one, what `peerupgrade why` asks."""
