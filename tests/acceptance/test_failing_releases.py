@@ -16,11 +16,12 @@ async def test_failing_probes_keep_the_way_back_open_after_an_upgrade_by_hand(wa
     await walk.form("a", "b", register=probe(True))
     await walk.again("a", "2.0", probe(True))
     await walk.again("b", "2.0", probe(False))
-    await walk.blocked("program_unhealthy", "b", "hold --reason rollback, install 1.0 on all nodes")
-    await walk.command("hold", "--reason", "rollback")
-    for name in ("b", "a"):
+    await walk.blocked("program_unhealthy", "b", "peerupgrade rollback 1.0")
+    await walk.command("rollback", "1.0", "--yes", "--soak", "0s")
+    for name, asked in ("ba", "ab"):
+        await walk.blocked("step_manual", name, f"install 1.0 on {name}", asked=asked)
         await (await walk.again(name, "1.0", probe(True))).wait_operating()
-    await walk.obey("hold", command="release")
+    await walk.freed("rollout")
     assert str((await walk.record()).acting) == "1.0"
 
 
@@ -35,7 +36,7 @@ async def test_a_node_that_does_not_come_back_from_its_restart(walk, monkeypatch
     code, shown, _ = await walk.agents.ask("a", "upgrade", "status", "--wait")
     assert code == 5
     assert "the rollout to 2.0 has stopped" in str(shown)
-    await walk.command("upgrade", "abort", "--rollback")
+    await walk.command("rollback", "1.0", "--yes")
     await walk.start("b", "1.0", Turns().register, gossip="")
     await walk.freed("rollout")
     await walk.nodes["b"].wait_operating()

@@ -140,9 +140,8 @@ async def test_rollback(walk, skipped):
     await walk.blocked("baking", "")
     program.fixed.clear()  # the earlier version takes a while
     await walk.command("upgrade", "abort", "--rollback")
-    await walk.blocked(
-        "rollback", "", "wait until every node has the last good release", "upgrade skip b"
-    )
+    await walk.blocked("rollback", "", "wait until every node has the last good release")
+    await walk.blocked("step_runs", "b", "upgrade skip b")
     if skipped:
         await walk.command("upgrade", "skip", "b")
     program.fixed.set()
@@ -235,7 +234,7 @@ async def test_step_unknown(walk, command):
 async def test_drained_because_its_undrain_failed(walk, how):
     program = Turns("undrain", RuntimeError("no answer"))
     await rolls(walk, "--failures", "1", b=program)
-    remedy = ("fix what it reports: undrain is repeated by itself", "agent of b is started again")
+    remedy = ("fix what it reports, then start the agent of b again",)
     assert "no answer" in (await walk.blocked("drained", "b", *remedy)).evidence
     if how == "start":
         await walk.crash("b")
@@ -367,18 +366,17 @@ async def test_unhealthy_before(walk, how):
 
 
 @walks("unhealthy_beside")
-@pytest.mark.parametrize("how", ["abort --rollback", "resume", "skip b"])
+@pytest.mark.parametrize("how", ["rollback 1.0", "upgrade resume", "upgrade skip b"])
 async def test_unhealthy_beside(walk, how, monkeypatch):
     monkeypatch.setattr("peerupgrade.core.rollout.timing._RECOVERY_MS", 100)
     program = Probed("drain")
     await rolls(walk, "--soak", "1h", b=program, names=("a", "b", "aa"))
     await walk.blocked("soaking", "")
     program.ill = True
-    await walk.blocked("unhealthy_beside", "b", "upgrade resume", f"upgrade {how}")
+    await walk.blocked("unhealthy_beside", "b", "upgrade resume", how)
     await walk.command("upgrade", "change", "--soak", "0s")
-    await walk.command("upgrade", *how.split())
-    await walk.freed("unhealthy_beside", "b")
-    if how == "resume":
+    await walk.obey("unhealthy_beside", "b", command=how)
+    if how == "upgrade resume":
         await program.reached.wait()
         program.ill = False
         program.fixed.set()
@@ -416,7 +414,9 @@ async def test_unhealthy_after(walk, how):
     if command is not None:
         await walk.obey("unhealthy_after", "b", command=command)
     else:
-        await walk.blocked("unhealthy_after", "b", "fix it, then: peerupgrade upgrade resume")
+        await walk.blocked(
+            "unhealthy_after", "b", "fix the program of b, then: peerupgrade upgrade resume"
+        )
         program.ill = False
         await walk.freed("unhealthy_after", "b")
         await walk.obey("rollout_paused", command="upgrade resume")

@@ -88,5 +88,6 @@ class Walk(Cluster):
     async def obey(self, code, subject="", *, command):
         """Run a command from a remedy, and wait until the blocker is gone."""
         await self.blocked(code, subject, command)
-        await self.command(*shlex.split(command))
+        confirmation = ("--yes",) if command.startswith("rollback") else ()  # there is no terminal
+        await self.command(*shlex.split(command), *confirmation)
         await self.freed(code, subject)

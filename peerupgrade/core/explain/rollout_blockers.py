@@ -28,6 +28,7 @@ from peerupgrade.core.model.snapshot import (
     FormedSnapshot,
     RolloutSnapshot,
     Snapshot,
+    has_rollout,
     is_below_acting,
 )
 from peerupgrade.core.raising.probation import probation_ends_at_ms
@@ -206,7 +207,10 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
     return [
         reasons.drained(member, in_rollback=member.id in not_back)
         for member in groups.by_name(snapshot, drained)
-    ] + [reasons.verify_failed(member) for member in groups.by_name(snapshot, unverified)]
+    ] + [
+        reasons.verify_failed(member, in_rollout=has_rollout(snapshot))
+        for member in groups.by_name(snapshot, unverified)
+    ]
 
 
 def _paused(snapshot: RolloutSnapshot, rollout: Rollout, liveness: Liveness) -> Iterator[Blocker]:

@@ -94,6 +94,7 @@ def explain(
     if outage := [one for one in own if one.code is store_unreachable.code]:
         # All else is known from before the outage, or follows from it. No command works meanwhile.
         ways = (wait("wait until the store answers again"),)
+        outage += [one for one in own if one.code is suspended.code]
         others = (one for one in (*blockers, *own) if one not in outage)
         return [*outage, *(replace(one, ways=ways, is_passing=True) for one in others)]
     named = {(one.code, one.subject) for one in blockers} if own else ()

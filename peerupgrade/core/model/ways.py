@@ -59,7 +59,7 @@ class If(StrEnum):
     ALWAYS = ""
     LASTS = "if it lasts"
     GONE = "exclude {them} if {they are} gone for good"
-    STOPPED = f"{GONE} (check first, because a program there may still be serving)"
+    STOPPED = GONE + " (check first, because {their} program may still be serving)"
     REPLACED = "if that node and its state directory are gone for good"
     TRUSTED = "if the release is not at fault"
     DISPENSABLE = "if its work is done, or can be left to a newer release"
@@ -74,8 +74,8 @@ class Way(Struct, frozen=True, omit_defaults=True, gc=False):
             `update`.
         nodes: The nodes that it concerns.
         arguments: The other arguments of a command, quoted for a shell; or the release to install.
-        words: How an act that is no command is printed. `{nodes}` stands for the nodes, and
-            `{node}` for the first of them.
+        words: How an act that is no command is printed. `{nodes}` stands for the nodes,
+            `{node}` for the first, and `{them}`, `{they are}` and `{their}` for their pronouns.
         condition: What the operator must check first.
         purpose: What it achieves, such as "to give up".
         then: What must follow it.
@@ -151,6 +151,7 @@ SEE_OTHERS = look("see the other reasons")
 ROLL_BACK = run(Act.ROLLBACK).to("go back")  # its version is added when it is offered
 ROLL_OUT_FIX = run(Act.ROLL_OUT, A_WORKING_RELEASE).to("roll out a release that works")
 DEPLOY_FIX = install(A_WORKING_RELEASE, words="deploy a working release everywhere")
+_PRONOUNS = {"them": "it", "they are": "it is", "their": "its"}
 _TAKE_SEVERAL = (Act.RETRY, Act.SKIP, Act.EXCLUDE)
 
 
@@ -181,8 +182,8 @@ def _words(way: Way) -> str:
         text = f"{lead}: {text}"
     if names:
         text = text.replace("{nodes}", names_in_prose(names)).replace("{node}", names[0])
-        them, they_are = ("it", "it is") if len(names) == 1 else ("them", "they are")
-        text = text.replace("{them}", them).replace("{they are}", they_are)
+        for plural, singular in _PRONOUNS.items():
+            text = text.replace(f"{{{plural}}}", singular if len(names) == 1 else plural)
     for following in map(_words, way.then):
         text += f", then{':' if following.startswith('peerupgrade ') else ''} {following}"
     return text

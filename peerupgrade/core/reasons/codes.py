@@ -128,7 +128,8 @@ class Blocker(Struct, frozen=True, gc=False):
     @property
     def actions(self) -> tuple[str, ...]:
         """The buttons of the live page, which act on the subject; none while waiting suffices."""
-        own = {way.act for way in self.ways if way.nodes in ((), (self.subject,))}
+        steps = (step for way in self.ways for step in (way, *way.then[:1]))
+        own = {way.act for way in steps if way.nodes in ((), (self.subject,))}
         return tuple(act.name.lower() for act in _BUTTONS if act in own and not self.in_progress)
 
     @property

@@ -200,8 +200,12 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
     admitted_ms = member.changed_at_ms if member.operating is None else member.joined_at_ms
     one = f"has not confirmed that it operates at {record.acting}"
     several = f"have not confirmed that they operate at {record.acting}"
-    return missing(
+    blocker = missing(
         not_confirmed.code, member.id, max(record.raised_at_ms, admitted_ms), one, several
+    )
+    return replace(
+        blocker,
+        ways=(start(member.id, words="check {nodes}: start {them} again"), exclude(member.id)),
     )
 
 
@@ -277,7 +281,11 @@ def callback_failed(name: str, acting: Version | None, failure: str, since_ms: i
         name,
         since_ms,
         f"{name} could not switch to {acting}: {failure}",
-        (fix("fix what the callback reports on {nodes}; it is tried again by itself", name),),
+        (
+            fix(
+                "fix what {their} callback reports on {nodes}; the node tries again by itself", name
+            ),
+        ),
         plural=f"{{nodes}} could not switch to {acting}: {failure}",
     )
 
@@ -307,6 +315,10 @@ def program_unhealthy(member: Member) -> Blocker:
     if is_new or (turn is not None and turn.before < turn.version == member.installed):
         ways += (ROLL_BACK,)
     ways += (ROLL_OUT_FIX,)
+    if is_new:
+        ways += (
+            fix("if only the probe is wrong, correct or remove it, and restart {nodes}", name),
+        )
     if member.health.state is HealthState.UNKNOWN:
         ways = (wait("wait: a program counts as started after it has run for a while"), *ways)
     return Blocker(

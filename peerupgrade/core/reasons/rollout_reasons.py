@@ -317,6 +317,8 @@ def _decide(name: str, progress: TurnProgress, first: Way) -> Ways:
         return retry, install(progress.version, name).before(_skip(name, "--now"))
     if progress.is_undoing:
         return retry, _skip(name, "--now").only(If.TRUSTED).to(f"let it start {progress.before}")
+    if progress.step is TurnStep.PREPARE:
+        return retry, _RESUME.to("try again on every node"), _skip(name), *_or_end(progress)
     return retry, _skip(name), *_or_end(progress)
 
 
@@ -408,9 +410,7 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
     progress, name = member.turn_progress, member.id
     assert progress is not None
     why = _note(progress)
-    repair = fix(
-        "fix the program of {nodes}, which is undrained by itself once it is healthy", name
-    )
+    repair = fix("fix {their} program: a node is undrained by itself once that is healthy", name)
     if progress.step is TurnStep.UNDRAIN:
         why = f": undrain has not succeeded, attempt {progress.attempt}{why}"
         again = start(name, words="start the agent of {nodes} again, or wait up to 5 min")
@@ -422,11 +422,12 @@ def drained(member: Member, *, in_rollback: bool) -> Blocker:
 
 
 @reason("Roll back, or fix the cause and `peerupgrade restart`.", Trait.MEMBER)
-def verify_failed(member: Member) -> Blocker:
+def verify_failed(member: Member, *, in_rollout: bool) -> Blocker:
     """A node has returned to service although its verify step has failed."""
     progress, name = member.turn_progress, member.id
     assert progress is not None
     again = fix("fix the cause on {nodes}", name).before(run(Act.RESTART).to("verify again"))
+    again = wait("wait until the rollout has ended") if in_rollout else again
     return Blocker(
         verify_failed.code,
         name,

@@ -248,7 +248,7 @@ def test_the_version_does_not_rise_past_a_failing_probe(how, failing, imports_s)
         assert not story.until(partial(story.acts_at, NEW), 20.0)
     (blocker,) = story.why()
     assert (blocker.code, blocker.subject) == ("program_unhealthy", failing)
-    assert f"hold --reason rollback, install {story.world.versions[OLD]} on all" in blocker.remedy
+    assert f"peerupgrade rollback {story.world.versions[OLD]}" in blocker.remedy
     story.world.execute(SetHold(OPERATOR, "rollback"), OPERATOR)
     story.all_by_hand(OLD, how)
     story.world.execute(ReleaseHold(OPERATOR), OPERATOR)

@@ -29,7 +29,7 @@ WAITS = None
 BUTTONS = {  # of the live page, with the words by which a remedy advises them
     "retry": "upgrade retry ",
     "skip": "upgrade skip ",
-    "rollback": "--rollback",
+    "rollback": "peerupgrade rollback",
     "resume": "upgrade resume",
     "release": "peerupgrade release",
     "exclude": "exclude ",
