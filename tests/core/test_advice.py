@@ -10,10 +10,10 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, ProcessReport
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.model.ways import Act, If
+from peerupgrade.core.model.ways import Act, If, run
 from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
 from peerupgrade.core.rollout.commands import StartRollout
-from peerupgrade.core.rollout.offers import carry_out
+from peerupgrade.core.rollout.offers import Offers, carry_out
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member
 from tests.core.rollouts import NOW_MS, at, brought, health, rollout, turn, view
@@ -116,3 +116,9 @@ def test_the_headline_promises_progress_only_if_waiting_suffices_and_nothing_fai
     held = view(member("a"), rollout=None, hold=Hold("ann", "audit", 1))
     sent = [Blocker.of(one, urgent=one.is_urgent) for one in told(held)]
     assert make_headline(sent, None).text == "Waiting: ann holds the acting version: audit"
+
+
+def test_a_command_is_offered_only_if_its_rule_accepts_it():
+    running = view(member("a"), member("b"), rollout=rollout())
+    asked = run(Act.RESUME), run(Act.RETRY, node="a"), run(Act.END_BAKE), run(Act.ABORT)
+    assert Offers(running).of(asked) == (run(Act.ABORT),)

@@ -13,7 +13,8 @@ class Headline(Response, frozen=True, kw_only=True):
     """A summary of the cluster in one line, which says whether an operator must act.
 
     Attributes:
-        state: `well`, `busy` (work is in progress, and no action is needed), `urgent` or `unknown`.
+        state: `well`, `busy` (an upgrade is unfinished, and nothing is urgent), `urgent` or
+            `unknown`.
         shown_text: The text in the words of the command line and the live page.
         stopped: Whether an aborted or rolled back rollout has left the upgrade unfinished.
     """
