@@ -8,7 +8,7 @@ from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.why import explain
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
-from peerupgrade.core.model.member import Health, HealthState, ProcessReport
+from peerupgrade.core.model.member import Health, HealthState, ProcessReport, Tombstone
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.ways import Act, If, run
 from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
@@ -16,7 +16,7 @@ from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.core.rollout.offers import Offers, carry_out
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member
-from tests.core.rollouts import NOW_MS, at, brought, health, rollout, turn, view
+from tests.core.rollouts import NOW_MS, at, brought, ended, health, rollout, turn, view
 
 FAILS = ProcessReport(failed=19, answered=20)
 
@@ -122,3 +122,30 @@ def test_a_command_is_offered_only_if_its_rule_accepts_it():
     running = view(member("a"), member("b"), rollout=rollout())
     asked = run(Act.RESUME), run(Act.RETRY, node="a"), run(Act.END_BAKE), run(Act.ABORT)
     assert Offers(running).of(asked) == (run(Act.ABORT),)
+
+
+def test_the_host_that_a_release_has_broken_is_not_to_be_excluded_before_the_rollback():
+    members = brought("a", health=health()), member("b")
+    advised = acts(told(view(*members, rollout=rollout()), dead="a"), "a")
+    assert (Act.ROLLBACK in advised, Act.EXCLUDE in advised) == (True, False)
+
+
+def test_a_pause_is_not_simply_to_be_resumed_because_its_node_was_excluded():
+    shown = view(member("b"), member("c"), rollout=rollout(pause=Hold("a", "restart failed", 1)))
+    gone = shown.updated(excluded={"a": Tombstone("a", 1, "", "ann", "gone", 1)})
+    paused = next(one for one in told(gone) if one.code == "rollout_paused")
+    assert paused.remedy.startswith("to go back: peerupgrade rollback 1.0")
+
+
+def test_a_rollback_is_not_advised_again_if_its_release_has_broken_a_node():
+    work = at(TurnStep.RETURN, version=V("1.0"), before=V("2.0"))
+    members = member("a", health=health(), turn_progress=work), member("b", "2.0")
+    last = ended("1.0", downgrade=True, aborted=True)
+    shown = view(*members, rollout=None, rollout_end=last, level=HIGHEST_LEVEL)
+    assert Act.ROLLBACK not in acts(told(shown), "a")
+    assert "peerupgrade upgrade start 2.0" in [one.remedy for one in told(shown)]
+
+
+def test_a_rollout_does_not_promise_to_repair_a_node_that_has_its_release_already():
+    shown = view(member("a", "2.0", health=health()), member("b"), member("c"), rollout=rollout())
+    assert acts(told(shown), "a")[:2] == [Act.FIX, Act.ROLLBACK]

@@ -76,6 +76,7 @@ def with_caution(
 ) -> Iterator[Blocker]:
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
     ahead = _release_ahead(snapshot)
+    is_spreading = has_rollout(snapshot) and snapshot.record.rollout.phase.goes_forward
     doubt_about = cache(partial(_doubt, snapshot))
 
     def doubt(way: Way) -> str:
@@ -86,6 +87,10 @@ def with_caution(
     for blocker in blockers:
         # mutant: R80 last
         ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
+        if is_spreading and doubt_about(ahead):  # an exclusion would remove what holds it back
+            ways = [
+                ROLL_BACK if way.act == Act.EXCLUDE else way for way in ways
+            ]  # mutant: R80 gone
         risky = [way for way in ways if doubt(way)]  # mutant: R80 spread
         ways = [way for way in ways if way not in risky]
         ways += [way.only(If.TRUSTED) for way in risky if way.act in _GOES_ON]
@@ -117,6 +122,9 @@ def _doubt(snapshot: FormedSnapshot, release: Version | None) -> str:
         return f"{release} does not support {record.acting}"
     if has_rollout(snapshot) and failed_bystanders(snapshot):
         return f"older nodes fail beside {release}"
+    pause = record.rollout.pause if record.rollout is not None else None
+    if pause is not None and pause.by in snapshot.excluded and pause.by not in snapshot.members:
+        return f"{pause.by} was excluded since"
     is_crashing = any(crash.installed == release for crash in snapshot.crashes)
     return f"{release} has crashed" if is_crashing else ""
 

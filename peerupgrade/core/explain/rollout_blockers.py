@@ -291,7 +291,11 @@ def _unhealthy(
             else:
                 has_slot = member.id in names_in_maintenance(snapshot)
                 blocker = reasons.unhealthy_before(
-                    member, member.health, is_last=is_last(member), has_slot=has_slot
+                    member,
+                    member.health,
+                    is_last=is_last(member),
+                    has_slot=has_slot,
+                    is_pending=member.id in pending_names(snapshot),
                 )
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)

@@ -77,7 +77,7 @@ def explain(
         blockers = _reasons(snapshot, now_ms, liveness)
         blockers += _failing_requests(snapshot, liveness, blockers)
         blockers = with_missing_members(blockers, snapshot, liveness, gossip, now_ms)
-        blockers = _offered(with_lease_evidence(blockers, snapshot, now_ms), snapshot, liveness)
+        blockers = offered(with_lease_evidence(blockers, snapshot, now_ms), snapshot, liveness)
         if not snapshot.verified and any(one.code is no_master.code for one in own):
             blockers = [one.without(Act.EXCLUDE) for one in blockers]  # the store may refuse it
         # The rollout or the new cluster explains better why the node does not operate.
@@ -106,10 +106,11 @@ def explain(
 
 def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> list[Blocker]:
     """Return every reason in the store's state why an upgrade or rollout has not finished."""
-    return _offered(_reasons(snapshot, now_ms, liveness), snapshot, liveness)
+    return offered(_reasons(snapshot, now_ms, liveness), snapshot, liveness)
 
 
-def _offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) -> list[Blocker]:
+def offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) -> list[Blocker]:
+    """Return the blockers with only the ways on that do no harm, and would be accepted."""
     offers = Offers(snapshot)
     if is_formed(snapshot):
         found = with_caution(found, snapshot, liveness)

@@ -8,11 +8,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.admission import decide_admission
-from peerupgrade.core.explain.why import explain, find_blockers
+from peerupgrade.core.explain.why import explain, find_blockers, offered
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed, held_release
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import Act, Refusal, fix
 from peerupgrade.core.planning.capacity import PlannedNode
@@ -155,7 +155,9 @@ def plan_blockers(
     `own` has the blockers that the caller has found. `rollout` is None if it would not start.
     """
     now_ms, found = snapshot.now_ms, dict[tuple[Code, str], Blocker]()
-    for blocker in (*own, *request.current_blockers, *raise_blockers(snapshot, now_ms)):
+    # During a rollout, its own blockers explain the members better.
+    raising = () if has_rollout(snapshot) else raise_blockers(snapshot, now_ms)
+    for blocker in (*own, *request.current_blockers, *offered(raising, snapshot, request.liveness)):
         if not _is_superseded(snapshot, request.version, blocker):
             found.setdefault((blocker.code, blocker.subject), blocker)
     if rollout is None or not is_formed(snapshot) or not snapshot.verified:

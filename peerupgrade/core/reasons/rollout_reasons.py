@@ -54,10 +54,6 @@ def _change(*options: object) -> Way:
     return run(Act.CHANGE, *options)
 
 
-def _logs(name: str) -> str:
-    return f"peerupgrade upgrade logs {name}"
-
-
 def give_up(rollout: Rollout) -> Way:
     """Return the way to give up a rollout."""
     return ROLL_BACK if rollout.kind.can_be_rolled_back else _ABORT.to("give up")
@@ -101,7 +97,8 @@ def ways_to_end(rollout: Rollout) -> Ways:
         )
         return ASK_WHY, *ends
     if rollout.phase is RolloutPhase.ROLLING_BACK:
-        return wait("wait until every node has the last good release"), ASK_WHY
+        skips = (_skip(turn.node).to("stop waiting for {nodes}") for turn in rollout.turns[:1])
+        return wait("wait until every node has the last good release"), *skips, ASK_WHY
     return NO_ACTION, _ABORT.to("stop it")
 
 
@@ -287,7 +284,7 @@ def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> 
     """Return the blocker for an upgraded node whose program is slow to start, or broken."""
     name, code, first = member.id, step_runs.code, wait("no action needed if it starts slowly")
     if health.state is HealthState.UNHEALTHY:
-        code, first = unhealthy_after.code, look(f"see: {_logs(name)}")
+        code, first = unhealthy_after.code, look(f"read `peerupgrade upgrade logs {name}`")
     return Blocker(
         code,
         name,
@@ -462,12 +459,19 @@ def not_back(member: Member) -> Blocker:
     "Wait: it is upgraded next. Or skip the node.", Trait.MEMBER | Trait.UNHEALTHY | Trait.PASSING
 )
 def unhealthy_before(
-    member: Member, health: Health, *, is_last: bool = False, has_slot: bool = False
+    member: Member,
+    health: Health,
+    *,
+    is_last: bool = False,
+    has_slot: bool = False,
+    is_pending: bool = True,
 ) -> Blocker:
     """A program was unhealthy before its upgrade."""
     name = member.id
     ways: Ways = (wait("wait: if it does not recover, it is upgraded before the others"),)
-    if has_slot:
+    if not is_pending:  # it has got the release in another way
+        ways = (_repair(name), ROLL_BACK)
+    elif has_slot:
         ways = (_repair(name), _return_slot(name).to("leave it to the rollout"))
     elif is_last:
         ways = (_repair(name), fix("remove its label upgrade=last, so that it goes first"))

@@ -21,6 +21,9 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.service import is_broken
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
@@ -114,6 +117,8 @@ class Offers:
         if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
             return None  # mutant: R80 half
         completed = _completed(snapshot, way) if is_formed(snapshot) else way
+        if completed and completed.act == Act.ROLLBACK and _has_failed(snapshot, completed):
+            return None  # mutant: R80 target
         return completed and _accepted(snapshot, completed, snapshot.record.scheme)
 
 
@@ -130,6 +135,18 @@ def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
     if on_platform and target >= record.acting:
         return install(target, words=f"let the platform deploy {target} again")
     return replace(way, arguments=(str(target), *way.arguments))
+
+
+def _has_failed(snapshot: Snapshot, rollback: Way) -> bool:
+    """True if an earlier rollback to this release has left a node broken."""
+    is_over = snapshot.record is not None and snapshot.record.rollout is None
+    return is_over and bool(groups.names_where(snapshot, _broke_with, rollback.arguments[0]))
+
+
+def _broke_with(release: str, member: Member) -> bool:
+    turn = member.turn_progress
+    went_back = turn is not None and turn.before > turn.version == member.installed
+    return went_back and member.installed.text == release and is_broken(member)
 
 
 def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:

@@ -9,6 +9,8 @@ from tests.lab.sim.tags import Mutant
 MUTANTS = [
     Mutant("R79", "a command is advised although it would be refused", "pass", whole=True),
     Mutant("R80 spread", "advice spreads a release that fails", "[]"),
+    Mutant("R80 gone", "excluding the failed host lets its release spread", "ways"),
+    Mutant("R80 target", "a rollback to a release that has just failed is advised", "completed"),
     Mutant("R80 last", "advice takes down the last host that serves", "list(blocker.ways)"),
     Mutant("R80 skip", "a dead host is to be skipped in a downgrade", "False"),
     Mutant("R80 dead", "the program of a dead host is to be repaired", "blocker"),

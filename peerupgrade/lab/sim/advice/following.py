@@ -17,7 +17,7 @@ from typing import Protocol
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.core.messages.inputs import SetAway
 from peerupgrade.core.model.good_release import is_given_up
-from peerupgrade.core.model.member import MembershipState
+from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.service import (
     fails_requests,
@@ -215,13 +215,19 @@ class Following:
             if machine.node is not None
             and (member := members.get(machine.name)) is not None
             and member.membership is MembershipState.SERVING
-            and (is_unhealthy(member) or fails_requests(member) or has_failed_verify(member))
+            and _is_reported(member)
             and not world.works(machine)
         ]
 
     def _known_bad(self) -> set[int]:
         world, record = self.world, self.world.store.state.record
-        bad = {machine.version for machine in self._failing() if world.is_bad(machine.version)}
+        failing = filter(_is_reported, world.store.state.members.values())  # also if dead by now
+        indexes = (
+            world.versions.index(one.installed)
+            for one in failing
+            if one.installed in world.versions
+        )
+        bad = self._condemned | set(filter(world.is_bad, indexes))
         releases = enumerate(world.versions)
         return bad | {at for at, version in releases if record and is_given_up(record, version)}
 
@@ -278,3 +284,7 @@ class Following:
         living = [one for one in world.machines.values() if one.node and one.name in members]
         is_even = len({machine.version for machine in living}) <= 1 and not self._failing()
         return is_even and not report.blockers and all(map(world.may_serve, living))
+
+
+def _is_reported(member: Member) -> bool:
+    return is_unhealthy(member) or fails_requests(member) or has_failed_verify(member)
