@@ -597,6 +597,13 @@ class TestAttach:
         assert stage.state.record.identity == SELF
 
     @pytest.mark.asyncio
+    async def test_rises_above_an_epoch_that_only_a_disk_knows(self, stage):
+        await formed(stage)
+        lost = replace(stage.state.record, epoch=stage.state.record.epoch + 10**6)
+        await told(stage, attach(stage, memory=lost), Attached)
+        assert stage.state.record.epoch >= lost.epoch
+
+    @pytest.mark.asyncio
     async def test_starts_a_verification_of_an_outdated_store(self, stage):
         await formed(stage, V1, admit(installed=V2), admit("b", "b1", V2))
         saved = await stage.save()

@@ -200,7 +200,7 @@ def _merge_record(tx: Transaction, persisted: ClusterRecord, node_id: str) -> No
     """
     record = tx.state.record
     assert record is not None
-    if not is_ahead(persisted, record) and persisted.epoch <= record.epoch:  # mutant: R17
+    if not is_ahead(persisted, record):  # mutant: R17
         return
     newest, other = record, persisted
     if (persisted.downgrades, persisted.revision) > (record.downgrades, record.revision):

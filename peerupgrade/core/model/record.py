@@ -485,8 +485,12 @@ def is_same_and_newer(record: ClusterRecord, than: ClusterRecord | None) -> bool
 
 
 def is_ahead(persisted: ClusterRecord, store: ClusterRecord) -> bool:
-    """True if the record on a node's disk is newer than the store's, which has lost writes."""
-    return persisted.revision > store.revision or persisted.acting_order > store.acting_order
+    """True if the record on a node's disk is newer than the store's, which has lost writes.
+
+    A higher epoch counts, too, because the node would ignore all records with a lower one (R24).
+    """
+    is_later = persisted.revision > store.revision or persisted.epoch > store.epoch
+    return is_later or persisted.acting_order > store.acting_order
 
 
 def held_release(record: ClusterRecord) -> Version | None:

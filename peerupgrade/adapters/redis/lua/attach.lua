@@ -19,6 +19,8 @@ end
 local function ahead()
   if tonumber(persisted.revision) > tonumber(record.revision) then
     return true
+  elseif tonumber(persisted.epoch) > tonumber(record.epoch) then
+    return true -- the node would ignore all records with a lower epoch (R24)
   elseif downgrades(persisted) ~= downgrades(record) then
     return downgrades(persisted) > downgrades(record)
   end
@@ -87,7 +89,7 @@ end
 
 -- Merges the persisted record without lowering anything (R17).
 local function merge()
-  if not ahead() and tonumber(persisted.epoch) <= tonumber(record.epoch) then
+  if not ahead() then
     return
   end
   local merged = {}
