@@ -6,6 +6,7 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.good_release import given_up
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, StoppedNode
 from peerupgrade.core.model.record import Bake, UpgradeInProgress, held_release
 from peerupgrade.core.model.rollout import TurnState, TurnStep
@@ -194,8 +195,16 @@ def test_a_release_stays_given_up_until_an_operator_names_it():
 def test_a_downgrade_gives_up_the_release_that_it_has_removed():
     work = at(TurnStep.UNDRAIN, TurnState.ENDED, version=V("1.0"), before=V("2.0"), restores=True)
     after = end_of(rollout(version=V("1.0"), downgrade=True), member("a", turn_progress=work))
-    joined = view(member("a"), member("b", "2.0"), rollout=None, rollout_end=after.rollout_end)
-    assert reason(joined, "older_version").remedy == "peerupgrade rollback 1.0"
+    joined = view(
+        member("a"),
+        member("b", "2.0"),
+        rollout=None,
+        rollout_end=after.rollout_end,
+        level=HIGHEST_LEVEL,
+    )
+    assert reason(joined, "older_version").remedy.startswith(
+        "peerupgrade rollback 1.0; or, to roll out"
+    )
 
 
 def test_nobody_is_advised_to_install_a_release_that_an_earlier_rollout_has_given_up():

@@ -93,7 +93,7 @@ def with_caution(
             ]  # mutant: R80 gone
         risky = [way for way in ways if doubt(way)]  # mutant: R80 spread
         ways = [way for way in ways if way not in risky]
-        ways += [way.only(If.TRUSTED) for way in risky if way.act in _GOES_ON]
+        ways += [way.only(If.TRUSTED) if way.act in _GOES_ON else ROLL_OUT_FIX for way in risky]
         if why := doubt(blocker.ways[0]):
             yield replace(blocker.noting(why, why), ways=(ROLL_BACK, ROLL_OUT_FIX, *ways))
         else:

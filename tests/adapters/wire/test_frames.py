@@ -85,6 +85,18 @@ GOLDEN = {
         "a161a67a6f6e652d3182a47261636ba27237a76772c3b6c39f65a2786c"
     ),
 }
+WRITTEN = {  # a hold has gained the field `release`, which older releases ignore
+    "Update": (
+        "b7010100ba51cf470495a16194a66330666665650c03cfffffffffffffffff88aa67656e65726174696f"
+        "6ea6633066666565a87265766973696f6ea23132a565706f6368a133a66d6173746572a161a661637469"
+        "6e67a4312e3130a5666c6f6f72a3322e30a4686f6c64d94f7b226279223a22616e6e222c22726561736f"
+        "6e223a226d6f6e74682d656e6420636c6f73696e67222c2261745f6d73223a312c22756e74696c5f6d73"
+        "223a302c2272656c65617365223a6e756c6c7db0626f6f7473747261705f657870656374a133a66e6f64"
+        "652d7a919ca66e6f64652d62ce00011170cf0000010000000000a6322e30726331a4312e3130aa5b3a3a"
+        "315d3a3739343602a4312e313002a161a67a6f6e652d3182a47261636ba27237a76772c3b6c39f65a278"
+        "6c"
+    ),
+}
 GOLDEN_SEALED_ACK = (
     "b70101018046120473657373696f6e73000000059f9c86c8d55063f1933b935a66716faaa1d197aa05f5"
     "da90ca681aaef7c5c98eda9edf0f0619d5dd1c33b9"
@@ -210,7 +222,7 @@ class TestVersions:
 
     @pytest.mark.parametrize("packet", PACKETS, ids=lambda packet: type(packet).__name__)
     def test_this_release_writes_version_1(self, packet):
-        assert Frames("blue").stream(packet).hex() == GOLDEN[type(packet).__name__]
+        assert Frames("blue").stream(packet).hex() == (GOLDEN | WRITTEN)[type(packet).__name__]
 
     def test_the_numbers_of_conditions_and_standings_never_change(self):
         assert [one.value for one in _CONDITIONS] == ["alive", "suspect", "failed", "left"]

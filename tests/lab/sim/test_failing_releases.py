@@ -205,7 +205,7 @@ def test_without_evidence_the_operator_is_told_the_command_that_ends_the_outage(
     assert story.until(story.notified, MINUTE_S)
     story.wait(MINUTE_S)
     assert story.world.is_broken()
-    assert "end the outage: peerupgrade rollback 1.0 --now" in story.notified()
+    assert "end the outage: peerupgrade rollback 1.1 --now" in story.notified()
     story.order(AbortRollout(OPERATOR, rollback=True, now=True))
     assert story.until(lambda: not story.world.is_broken(), MINUTE_S)
     assert story.ends_with(NEW)
@@ -332,7 +332,7 @@ def test_a_node_that_does_not_come_back_stops_the_rollout_and_the_advice_works(o
     assert f"rollback {old}, then install {old} on {lost.name} by hand" in story.notified()
     story.order(AbortRollout(OPERATOR, rollback=True))
     story.wait(MINUTE_S)
-    assert f"crashes: install {old} on {lost.name} by hand" in story.notified()
+    assert f"; or install {old} on {lost.name} by hand" in story.notified()
     story.world.restart(lost, OLD)
     assert story.ends_with(OLD)
 
