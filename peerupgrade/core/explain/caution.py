@@ -88,9 +88,8 @@ def with_caution(
         # mutant: R80 last
         ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
         if is_spreading and doubt_about(ahead):  # an exclusion would remove what holds it back
-            ways = [
-                ROLL_BACK if way.act == Act.EXCLUDE else way for way in ways
-            ]  # mutant: R80 gone
+            # mutant: R80 gone
+            ways = [ROLL_BACK if way.act == Act.EXCLUDE else way for way in ways]
         risky = [way for way in ways if doubt(way)]  # mutant: R80 spread
         ways = [way for way in ways if way not in risky]
         ways += [way.only(If.TRUSTED) if way.act in _GOES_ON else ROLL_OUT_FIX for way in risky]
