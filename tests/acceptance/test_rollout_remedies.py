@@ -407,7 +407,7 @@ async def test_drained_because_it_was_skipped_while_unhealthy(walk, gone):
 @pytest.mark.parametrize("how", ["fix", "skip", "return"])
 async def test_unhealthy_after(walk, how):
     program = Probed()
-    await rolls(walk, "--soak", "1h", b=program)
+    await rolls(walk, "--soak", "1h", b=program, names=("a", "b", "c"))  # "a" is not the last host
     await walk.blocked("soaking", "")
     program.ill = True
     command = {"skip": "upgrade skip b", "return": "rollback 1.0"}.get(how)

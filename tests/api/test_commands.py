@@ -223,7 +223,9 @@ async def test_a_downgrade_is_asked_for():
 
 async def test_a_plan_contains_its_blockers():
     node = FakeNode()
-    node.knows(silent={"n1"}, record=replace(RECORD, hold=HOLD))
+    members = node.the_report.snapshot.members
+    members = {**members, "n2": replace(members["n2"], lease_until_ms=1)}
+    node.knows(silent={"n1"}, record=replace(RECORD, hold=HOLD), members=members)
     body = {"version": "3.0", "lowest_supported": "2.0"}
     async with asking(node) as client:
         _, answer = await call(client, "/v1/upgrade/plan", body=body)

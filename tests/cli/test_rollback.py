@@ -130,7 +130,7 @@ def test_it_does_not_say_go_beside_a_dead_member(run, node):
     node.the_report = replace(node.the_report, liveness=are_down(["n2"]))
     _, out, _ = run("rollback", "1.0")
     assert "to 1.0: it would wait for n2" in out
-    assert "peerupgrade exclude n2" in out
+    assert "peerupgrade exclude n2" in " ".join(out.split())
 
 
 def test_a_token_that_may_abort_may_roll_a_rollout_back_and_no_more(run, node, monkeypatch):

@@ -195,7 +195,7 @@ async def test_an_operator_sees_a_failing_job_without_its_secrets(cluster):
 
 @pytest.mark.parametrize(
     ("failing", "headline"),
-    [("y", "Action needed: the master job 'y' keeps failing on new"), ("", "In progress")],
+    [("y", "Action needed: the master job 'y' keeps failing on new"), ("", "Waiting for old")],
 )
 async def test_an_upgrade_hides_no_failing_job_but_may_remove_one(cluster, failing, headline):
     await cluster.start("old", "1.0", with_jobs(set(), "x"), **USUAL)

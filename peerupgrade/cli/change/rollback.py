@@ -40,7 +40,7 @@ _EVERY_NODE = RollbackScope()
 async def rollback(
     version: Annotated[
         str,
-        Parameter(help="Older version to install on every node.", show_default="see above"),
+        Parameter(help="Older version to install on every node.", show_default="the last good one"),
     ] = "",
     /,
     *,

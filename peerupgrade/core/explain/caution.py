@@ -39,7 +39,7 @@ from peerupgrade.core.rollout.members import pending_names
 
 _INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
-_TRIES_RELEASE = (TurnStep.RESTART, TurnStep.RETURN, TurnStep.VERIFY)
+_STARTS = (TurnStep.RESTART, TurnStep.RETURN)
 
 
 def failing_members(snapshot: Snapshot, liveness: Liveness) -> list[Member]:
@@ -67,7 +67,7 @@ def _is_too_new(release: Version, oldest: Version, member: Member) -> bool:
 def _fails_with(release: Version, member: Member) -> bool:
     turn = member.turn_progress
     if turn and turn.version == release and turn.state is TurnState.FAILED:
-        return turn.step in _TRIES_RELEASE
+        return turn.step in (*_STARTS, TurnStep.VERIFY)
     return _has(release, member) and _fails(member)
 
 
@@ -76,7 +76,9 @@ def with_caution(
 ) -> Iterator[Blocker]:
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
     ahead = _release_ahead(snapshot)
-    is_spreading = has_rollout(snapshot) and snapshot.record.rollout.phase.goes_forward
+    rollout = snapshot.record.rollout
+    is_spreading = rollout is not None and rollout.phase.goes_forward
+    goes_back = rollout is not None and (ahead is None or rollout.kind is RolloutKind.DOWNGRADE)
     doubt_about = cache(partial(_doubt, snapshot))
 
     def doubt(way: Way) -> str:
@@ -87,6 +89,9 @@ def with_caution(
     for blocker in blockers:
         # mutant: R80 last
         ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
+        if goes_back and liveness.is_alive(blocker.subject):  # the last host may be the cause
+            dropped = (way for way in blocker.ways if way.act == Act.SKIP and way not in ways)
+            ways += [way.only(If.VICTIM) for way in dropped]
         if is_spreading and doubt_about(ahead):  # an exclusion would remove what holds it back
             # mutant: R80 gone
             ways = [ROLL_BACK if way.act == Act.EXCLUDE else way for way in ways]
@@ -154,7 +159,16 @@ def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
         return way.nodes == (last,)
     if way.act == Act.RESUME and has_rollout(snapshot) and rollout_budget(snapshot) <= len(down):
         return False
-    return way.nodes != (last,) and last in pending_names(snapshot)  # a skip frees the budget
+    # A skip frees the budget even if its node does not come back.
+    skipped = [snapshot.members[name] for name in way.nodes if name in down]
+    stays_down = way.act == Act.RESUME or any(_stays_down(one, liveness) for one in skipped)
+    return stays_down and last in pending_names(snapshot)
+
+
+def _stays_down(member: Member, liveness: Liveness) -> bool:
+    turn = member.turn_progress
+    has_failed = turn is not None and turn.state is TurnState.FAILED and turn.step in _STARTS
+    return has_failed or is_in_doubt(member) or not liveness.is_alive(member.id)
 
 
 def _is_idle(record: ClusterRecord, member: Member) -> bool:

@@ -219,7 +219,7 @@ def for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
         if blocker.code is not reasons.no_master.code:
             corrected.append(blocker)
         elif snapshot.members:
-            ways = (start(words="start a node, if none runs"), *blocker.ways)
+            ways = (start(words="if no node runs, start one"), *blocker.ways)
             evidence = blocker.evidence
             if all(member.has_lease_ended(snapshot.now_ms) for member in snapshot.members.values()):
                 evidence = "there is no master, and the leases of all members have ended"

@@ -296,11 +296,9 @@ def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> 
 
 
 def _or_end(progress: TurnProgress) -> Ways:
-    """Return the way to give up the rollout, unless the node is being rolled back already."""
-    if progress.is_restoring:
-        return ()
+    """Return the way to give up the rollout."""
     changes_nothing = progress.kind.keeps_version or progress.step is TurnStep.PREPARE
-    return (_ABORT.to("give up") if changes_nothing else ROLL_BACK,)
+    return (_ABORT.to("give up") if changes_nothing or progress.is_restoring else ROLL_BACK,)
 
 
 def _note(progress: TurnProgress) -> str:

@@ -36,6 +36,7 @@ from peerupgrade.core.model.ways import (
     Ways,
     install,
 )
+from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.raising.freezes import RemoveFreeze
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
@@ -150,12 +151,15 @@ def _broke_with(release: str, member: Member) -> bool:
 
 
 def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
+    command = command_of(way, scheme, "")
     try:
-        if command := command_of(way, scheme, ""):
+        if command is not None:
             commands.apply_command(snapshot, command)  # mutant: R79
     except Refusal as refused:  # a rollback may be open once the rollout was aborted
         detours = (other for other in refused.ways if other.act == Act.ABORT and other.then)
-        return next(detours, None) if way.act == Act.ROLLBACK else None
+        newest = highest_installed(snapshot)
+        has_work = isinstance(command, StartDowngrade) and newest and newest > command.version
+        return next(detours, None) if has_work else None
     except PeerUpgradeError:
         return None
     return way

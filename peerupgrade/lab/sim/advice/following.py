@@ -102,8 +102,8 @@ class Following:
         self.pairs: set[tuple[str, str, str]] = set()
         self._operator = Operator(world, is_patient=True)
         self._blamed = ""  # the advice that is responsible for what happens now
+        self._blamed_rollout: str | None = None  # a fault may still start another one
         self._condemned: set[int] = set()  # the releases that were known to be bad at that time
-        self._calm_since_s: dict[str, float] = {}
 
     def play(self) -> None:
         """Follow the advice.
@@ -195,6 +195,7 @@ class Following:
         serving = self._serving()
         had = {machine: machine.version for machine in serving}
         self._operator.follow(advice.source, way)
+        self._blamed_rollout = self._rollout_id()
         for machine, release in had.items():
             if machine.version != release and way.act == Act.INSTALL:
                 self._check_spread(machine, machine.version)
@@ -231,13 +232,17 @@ class Following:
         releases = enumerate(world.versions)
         return bad | {at for at, version in releases if record and is_given_up(record, version)}
 
+    def _rollout_id(self) -> str | None:
+        record = self.world.store.state.record
+        return record.rollout_id if record is not None else None
+
     def _observe(self, _: Kernel, what: Observed) -> None:
-        if not isinstance(what, StepBegins) or not self._blamed:
+        if not isinstance(what, StepBegins) or self._rollout_id() != (self._blamed_rollout or ""):
             return
         world, machine, progress = self.world, what.machine, what.order.progress
         release = world.versions.index(progress.version)
         if progress.step is TurnStep.DRAIN and world.serves(machine):
-            if release != machine.version:
+            if release != machine.version and not progress.task:
                 self._check_spread(machine, release)
             if self._serving() == [machine]:
                 self._check_last(machine)

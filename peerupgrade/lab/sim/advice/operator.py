@@ -25,6 +25,7 @@ from peerupgrade.core.messages.replies import Done, Failed, Reply, Resolved, Sna
 from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.ways import (
@@ -142,6 +143,9 @@ class Operator:
             return any(map(self._is_gone, way.nodes))
         if way.condition == If.LASTS or (way.condition == If.TRUSTED and not self._trusts_newest()):
             return False
+        if way.condition == If.VICTIM:
+            newest = max(machine.version for machine in world.machines.values())
+            return world.is_bad(newest) and not world.is_repairable(machines)
         if way.act == Act.START and not way.nodes:
             return any(machine.node is None for machine in machines)
         if way.act in (Act.START, Act.INSTALL):
@@ -191,7 +195,7 @@ class Operator:
 
     # --- acting -----------------------------------------------------------------------------------
 
-    def follow(self, source: str, way: Way) -> None:
+    def follow(self, source: str, way: Way, *, has_waited: bool = False) -> None:
         """Do what a way says.
 
         Raises:
@@ -205,6 +209,8 @@ class Operator:
         try:
             self._do(way)
         except (RefusedError, UnknownMemberError) as error:
+            if has_waited and getattr(error, "rule", "") == Rule.NOTHING_TO_DO:
+                return  # its aim was reached during the wait
             require(f"S64: {source} advises `{way.act}`, which is refused: {error.message}")
         for before, following in pairwise((way, *way.then)):
             if before.act == Act.WAIT and not self._awaits_end():
@@ -212,7 +218,7 @@ class Operator:
             if following.act == Act.RESUME:  # a person sees to it that the repair has worked
                 self.world.run_for(_REPAIR_S)
             if following.act != Act.RESUME or self._pause() == pause:
-                self.follow(source, following)
+                self.follow(source, following, has_waited=before.act == Act.WAIT)
 
     def _rollout(self) -> Rollout | None:
         record = self.world.store.state.record
