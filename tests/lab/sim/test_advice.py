@@ -1,6 +1,7 @@
 """An operator who follows the advice literally gets through, and does no harm (S64-S67)."""
 
 from functools import partial
+from itertools import islice
 
 import pytest
 
@@ -30,8 +31,8 @@ def follow(story, seed, times=2):
 
 @pytest.mark.parametrize("story", STORIES)
 def test_the_advice_leads_through(story):
-    pairs = set().union(*(follow(story, seed) for seed in range(3)))
-    assert any(act != "wait" for _, _, act in pairs)
+    acted = (any(act != "wait" for *_, act in follow(story, seed)) for seed in range(30))
+    assert len(list(islice(filter(None, acted), 2))) == 2  # in some seeds, waiting suffices
 
 
 def test_looking_does_not_change_a_story():
