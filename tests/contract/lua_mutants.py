@@ -150,6 +150,7 @@ _CHANGES = {
         ("R16 trusted", "record.identity = ''", ""),
         ("R17", "    merge()", ""),
         ("R17 lowered", "persisted[key] >= record[key]", "true"),
+        ("R24 epoch", "tonumber(persisted.epoch) > tonumber(record.epoch)"),
         ("R17 behind", "installed_key < persisted.acting_key"),
         ("R30", "record.epoch = text(epoch_after(record.epoch, skip_forgotten_numbers))", ""),
         ("R30b", "«skip_forgotten_numbers»(own._incarnations", ""),
