@@ -39,7 +39,8 @@ def with_budget_left(
     if is_out or is_broken(member) or liveness.of(request.id) is Verdict.DOWN:
         return request  # nothing gets worse, and this is how it is repaired
     reasons = {
-        name: condition.value
+        # A member that has not answered the roll call is more than suspected.
+        name: (MemberCondition.DOWN if condition.is_missing else condition).value
         for name, other in snapshot.members.items()
         if (condition := condition_of(record, other, liveness, snapshot.now_ms)).counts_as_down
     } | {slot.id: f"has a slot of {slot.holder}" for slot in snapshot.slots.values()}
