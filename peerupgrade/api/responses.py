@@ -30,6 +30,7 @@ from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.explain.releases import releases_text
 from peerupgrade.core.explain.rollout_timeline import RolloutTimeline, with_shown_steps
+from peerupgrade.core.explain.why import other_failures
 from peerupgrade.core.gossip.view import GossipView, Sighting
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.messages.packets import Condition, Heartbeat
@@ -210,7 +211,9 @@ def why_response(
     blockers = _blockers(report.blockers)
     # These block no upgrade, so scripts that wait for the end of all blockers must not find them.
     if (snapshot := report.snapshot) is not None:
+        failures = other_failures(snapshot, report.liveness, report.blockers) if report.live else []
         found = (
+            *((one.subject, one.evidence, one.remedy) for one in failures),
             refused_release(snapshot, report.now_ms),
             *failed_applications(snapshot, report.now_ms, report.liveness.is_alive),
             *(

@@ -28,7 +28,6 @@ from peerupgrade.core.model.ways import (
     start,
     wait,
 )
-from peerupgrade.errors import RefusedError
 
 VERSION_RULES = (
     Rule.INSTALLED_BELOW_ACTING,
@@ -106,7 +105,7 @@ def replaced_message(name: str, address: str, other: Member | None) -> tuple[str
     )
 
 
-def other_store_error(name: str, was: str, now: str) -> RefusedError:
+def other_store_error(name: str, was: str, now: str) -> Refusal:
     """Return the error for a node whose settings name a different store from its cluster's.
 
     `was` is the address of the store that last admitted the node, as saved on its disk. `now` is
@@ -115,20 +114,22 @@ def other_store_error(name: str, was: str, now: str) -> RefusedError:
     here = f"but the store at {now} does not have it" if now else "but no store is given"
     word = shell_word(was)
     back = f"give --store {word} again" if "://" in was else "start the node without a store again"
-    return RefusedError(
+    return Refusal(
         f"the cluster of node {name!r} is in the store at {was}, {here}",
-        rule=Rule.OTHER_STORE,
-        hint=f"{back}. If the cluster has moved, add --moved-from {word} once. If the node is to"
-        " join another cluster, delete its state directory",
+        Rule.OTHER_STORE,
+        fix(
+            f"{back}. If the cluster has moved, add --moved-from {word} once. If the node is to"
+            " join another cluster, delete its state directory"
+        ),
     )
 
 
-def unverified_error() -> RefusedError:
+def unverified_error() -> Refusal:
     """Return the error for a request that must wait, because the store may have lost writes."""
-    return RefusedError(
+    return Refusal(
         "the store has restarted, failed over or was wiped, and is not verified yet",
-        rule=Rule.UNVERIFIED,
-        hint="try again in a few seconds; peerupgrade why shows what it waits for",
+        Rule.UNVERIFIED,
+        wait("try again in a few seconds; peerupgrade why shows what it waits for"),
     )
 
 
@@ -137,12 +138,12 @@ def ephemeral_text(names: Collection[str]) -> str:
     return f"rollouts and tasks leave ephemeral nodes alone ({join_names(names)})"
 
 
-def ephemeral_error(names: Collection[str]) -> RefusedError:
+def ephemeral_error(names: Collection[str]) -> Refusal:
     """Return the error for a rollout or a task that would concern only ephemeral nodes."""
-    return RefusedError(
+    return Refusal(
         ephemeral_text(names),
-        rule=Rule.EPHEMERAL,
-        hint="deploy or restart them with the platform that runs their containers",
+        Rule.EPHEMERAL,
+        fix("deploy or restart them with the platform that runs their containers"),
     )
 
 

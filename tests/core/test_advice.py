@@ -3,6 +3,8 @@
 import pytest
 
 from peerupgrade.api.concerns import make_headline
+from peerupgrade.api.node_view import ClusterReport
+from peerupgrade.api.responses import why_response
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.why import explain
@@ -137,15 +139,65 @@ def test_a_pause_is_not_simply_to_be_resumed_because_its_node_was_excluded():
     assert paused.remedy.startswith("to go back: peerupgrade rollback 1.0")
 
 
-def test_a_rollback_is_not_advised_again_if_its_release_has_broken_a_node():
+def test_a_rollback_is_not_simply_advised_again_if_its_release_has_broken_a_node():
     work = at(TurnStep.RETURN, version=V("1.0"), before=V("2.0"))
     members = member("a", health=health(), turn_progress=work), member("b", "2.0")
     last = ended("1.0", downgrade=True, aborted=True)
     shown = view(*members, rollout=None, rollout_end=last, level=HIGHEST_LEVEL)
-    assert Act.ROLLBACK not in acts(told(shown), "a")
-    assert "peerupgrade upgrade start 2.0" in [one.remedy for one in told(shown)]
+    ways = [way for one in told(shown) for way in one.ways]
+    assert {way.condition for way in ways if way.act == Act.ROLLBACK} == {If.OLDER_TRUSTED}
+    assert run(Act.ROLL_OUT, "2.0") in ways
 
 
 def test_a_rollout_does_not_promise_to_repair_a_node_that_has_its_release_already():
     shown = view(member("a", "2.0", health=health()), member("b"), member("c"), rollout=rollout())
     assert acts(told(shown), "a")[:2] == [Act.FIX, Act.ROLLBACK]
+
+
+def going_back(way_back, *others):
+    """Node a has returned to 1.0, which does not start."""
+    work = at(TurnStep.RESTART, TurnState.FAILED, version=V("1.0"), before=V("2.0"), restores=True)
+    order = turn("a", version=V("1.0"), restores=True)
+    stuck = rollout(order, pause=Hold("a", "restart failed", 1), **way_back)
+    newer = (member(name, "2.0") for name in others)
+    return view(member("a", turn_progress=work), *newer, rollout=stuck, level=HIGHEST_LEVEL)
+
+
+@pytest.mark.parametrize(
+    ("way_back", "stop"),
+    [
+        ({"rollback": True}, "peerupgrade upgrade skip b c, then: peerupgrade upgrade skip a"),
+        ({"downgrade": True, "version": V("1.0")}, "peerupgrade upgrade abort"),
+    ],
+)
+def test_skips_do_not_spread_an_older_release_that_fails(way_back, stop):
+    (failed,) = (one for one in told(going_back(way_back, "b", "c")) if one.subject == "a")
+    assert "if the older release is not at fault: peerupgrade upgrade skip a" in failed.remedy
+    assert failed.remedy.endswith(stop)
+    (last,) = (one for one in told(going_back(way_back)) if one.subject == "a")
+    assert run(Act.SKIP, node="a") in last.ways
+
+
+def test_the_refusal_of_a_hotfix_says_how_to_end_a_stuck_rollback():
+    with pytest.raises(RefusedError) as refused:
+        carry_out(going_back({"rollback": True}, "b", "c"), StartRollout(V("2.1"), "ann"))
+    assert "end the rollback early: peerupgrade upgrade skip b c, then" in refused.value.hint
+
+
+@pytest.mark.parametrize("is_unnoticed", [False, True])
+def test_a_refusal_names_the_member_that_keeps_the_store_unverified(is_unnoticed):
+    shown = view(member("a", verification=5), member("b"), rollout=None, identity="")
+    shown = shown.updated(quarantine_until_ms=5, is_change_unnoticed=is_unnoticed)
+    with pytest.raises(RefusedError) as refused:
+        carry_out(shown, StartRollout(V("2.0"), "ann"))
+    assert refused.value.rule == "unverified"
+    assert ("peerupgrade exclude b" in refused.value.hint) != is_unnoticed
+    assert (Act.EXCLUDE in acts(told(shown, dead="b"), "b")) != is_unnoticed
+
+
+def test_an_unhealthy_program_that_blocks_nothing_gets_advice_as_a_warning():
+    ill = member("a", health=Health(HealthState.UNHEALTHY, "no answer", required=False))
+    shown = view(ill, member("b"), rollout=None)
+    why = why_response(ClusterReport(tuple(told(shown)), True, NOW_MS, "", shown, NOW_MS))
+    assert why.blockers == ()
+    assert "fix the program or its release on a" in str(why.warnings)

@@ -123,6 +123,7 @@ def test_its_options_apply_to_the_rollback_of_a_rollout():
         (view(member("b", "1.0"), acting="1.0"), None),
         (view(NEW, acting="2.0", upgrade=UpgradeInProgress("1.1", 1)), "1.1"),
         (view(UPGRADED, NEW, acting="2.0", rollout=TO_2), "1.1"),
+        (view(member("a", "3.0"), NEW, acting="2.0", rollout=TO_2), "2.0"),
         (view(BY_HAND, OLD, rollout=replace(TO_2, version=V("1.1"), task="restart")), "1.1"),
     ],
 )

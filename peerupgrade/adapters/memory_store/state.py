@@ -542,6 +542,8 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         identity=identity,
         quarantine_until_ms=state.quarantine_until_ms,
         unverified_since_ms=state.unverified_since_ms,
+        is_change_unnoticed=state.record is not None
+        and identity not in (state.record.identity, state.unverified_identity),
         excluded=dict(state.excluded),
         slots=dict(state.slots),
         collections={name: collection.view() for name, collection in state.collections.items()},

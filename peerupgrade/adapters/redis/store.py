@@ -572,6 +572,7 @@ def _snapshot(
         identity=view.identity,
         quarantine_until_ms=_number(fields, "_quarantine_until_ms"),
         unverified_since_ms=_number(fields, "_unverified_since_ms"),
+        is_change_unnoticed=view.record is not None and not view.takes_check_ins,
         excluded={
             node_id: tombstone_from_fields(_decode(text))
             for node_id, text in _map(excluded).items()

@@ -22,11 +22,11 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import (
-    fails_requests,
-    has_failed_verify,
+    fails_after_return_to,
+    fails_with,
     is_drained,
+    is_failing,
     is_in_doubt,
-    is_unhealthy,
 )
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, has_rollout
 from peerupgrade.core.model.versions import Version
@@ -36,6 +36,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import pending_names
+from peerupgrade.core.rollout.rollback import rollback_target, stop_going_back
 
 _INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
@@ -44,16 +45,12 @@ _STARTS = (TurnStep.RESTART, TurnStep.RETURN)
 
 def failing_members(snapshot: Snapshot, liveness: Liveness) -> list[Member]:
     """Return the members that are in service, although their program is known to fail."""
-    failing = groups.members_where(snapshot, _fails)
+    failing = groups.members_where(snapshot, is_failing)
     return [member for member in failing if _is_in_service(member) and liveness.is_alive(member.id)]
 
 
 def _is_in_service(member: Member) -> bool:
     return member.membership is MembershipState.SERVING and not is_drained(member)
-
-
-def _fails(member: Member) -> bool:
-    return is_unhealthy(member) or fails_requests(member) or has_failed_verify(member)
 
 
 def _has(release: Version, member: Member) -> bool:
@@ -62,13 +59,6 @@ def _has(release: Version, member: Member) -> bool:
 
 def _is_too_new(release: Version, oldest: Version, member: Member) -> bool:
     return _has(release, member) and member.lowest > oldest
-
-
-def _fails_with(release: Version, member: Member) -> bool:
-    turn = member.turn_progress
-    if turn and turn.version == release and turn.state is TurnState.FAILED:
-        return turn.step in (*_STARTS, TurnStep.VERIFY)
-    return _has(release, member) and _fails(member)
 
 
 def with_caution(
@@ -86,7 +76,7 @@ def with_caution(
             return doubt_about(format_version(snapshot.record.scheme, way.arguments[0]))
         return doubt_about(ahead) if way.act in _GOES_ON and not way.condition else ""
 
-    for blocker in blockers:
+    for blocker in _with_way_to_stop(blockers, snapshot):
         # mutant: R80 last
         ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
         if goes_back and liveness.is_alive(blocker.subject):  # the last host may be the cause
@@ -102,6 +92,27 @@ def with_caution(
             yield replace(blocker.noting(why, why), ways=(ROLL_BACK, ROLL_OUT_FIX, *ways))
         else:
             yield replace(blocker, ways=tuple(ways) or (wait("wait until another node serves"),))
+
+
+def _with_way_to_stop(blockers: Iterable[Blocker], snapshot: FormedSnapshot) -> Iterable[Blocker]:
+    """Let the operator decide whether a rollback goes on, once its own release has failed.
+
+    That release may be broken by now, or only suffer from the newer one. Nothing tells which.
+    """
+    if not has_rollout(snapshot) or not snapshot.record.rollout.takes_all_back:
+        return blockers
+    older = rollback_target(snapshot) or snapshot.record.acting
+    failed = groups.names_where(snapshot, fails_after_return_to, older)
+    if not failed or not pending_names(snapshot):  # mutant: R80 older
+        return blockers
+    stop = stop_going_back(snapshot)
+
+    def with_choice(blocker: Blocker) -> Blocker:
+        ways = [way.only(If.OLDER_TRUSTED) if way.act in _GOES_ON else way for way in blocker.ways]
+        is_due = blocker.subject in failed or any(way.act == Act.RESUME for way in ways)
+        return replace(blocker, ways=(*ways, stop) if is_due else tuple(ways))
+
+    return map(with_choice, blockers)
 
 
 def _release_ahead(snapshot: FormedSnapshot) -> Version | None:
@@ -120,7 +131,7 @@ def _doubt(snapshot: FormedSnapshot, release: Version | None) -> str:
     if is_given_up(record, release):
         holders = groups.join_members(snapshot, groups.names_where(snapshot, _has, release))
         return f"{release} was given up" + (f", and is on {holders}" if holders else "")
-    if failing := groups.names_where(snapshot, _fails_with, release):
+    if failing := groups.names_where(snapshot, fails_with, release):
         return f"{release} fails on {groups.join_members(snapshot, failing)}"
     if groups.names_where(snapshot, _is_too_new, release, record.acting):
         return f"{release} does not support {record.acting}"

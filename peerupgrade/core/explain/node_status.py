@@ -236,7 +236,8 @@ def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:
             wait("wait until they have ended; if one hangs, check the program's log"),
         )
     evidence, acting = f"{name} does not operate: {status.reason}", status.acting
-    way = start(name, words="start {nodes} again, although it keeps requesting admission by itself")
+    # A restart would not admit it any sooner, and would stop a program that still serves.
+    way = wait("wait: it keeps requesting admission by itself")
     if status.state is NodeState.EXCLUDED:
         way = start(name, words="start {nodes} again: it is admitted as a new incarnation")
     elif status.state is NodeState.AWAY:

@@ -24,7 +24,7 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import fails_requests
+from peerupgrade.core.model.service import fails_requests, is_unhealthy
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
 from peerupgrade.core.model.ways import (
     ASK_WHY,
@@ -54,7 +54,7 @@ from peerupgrade.core.reasons.member_reasons import (
     program_unhealthy,
     suspended,
 )
-from peerupgrade.core.reasons.node_reasons import no_master, store_refuses, store_unreachable
+from peerupgrade.core.reasons.node_reasons import store_refuses, store_unreachable
 from peerupgrade.core.reasons.rollout_reasons import baking, under_way
 from peerupgrade.core.rollout.members import names_in_turn, unfinished_names
 from peerupgrade.core.rollout.offers import Offers
@@ -78,8 +78,6 @@ def explain(
         blockers += _failing_requests(snapshot, liveness, blockers)
         blockers = with_missing_members(blockers, snapshot, liveness, gossip, now_ms)
         blockers = offered(with_lease_evidence(blockers, snapshot, now_ms), snapshot, liveness)
-        if not snapshot.verified and any(one.code is no_master.code for one in own):
-            blockers = [one.without(Act.EXCLUDE) for one in blockers]  # the store may refuse it
         # The rollout or the new cluster explains better why the node does not operate.
         is_forming = any(one.code is forming.code for one in blockers)
         in_turn = names_in_turn(snapshot)
@@ -126,6 +124,18 @@ def _failing_requests(
         return []
     failing = filter(fails_requests, failing_members(snapshot, liveness))
     return [requests_fail_on(member) for member in failing if member.id not in named]
+
+
+def other_failures(
+    snapshot: Snapshot, liveness: Liveness, blockers: Iterable[Blocker]
+) -> list[Blocker]:
+    """Return the advice for unhealthy programs that block nothing. `why` shows it as warnings."""
+    named = {one.subject for one in blockers if not one.code.has(Trait.EXPECTED)}
+    if has_rollout(snapshot) or not snapshot.verified:
+        return []
+    failing = filter(is_unhealthy, failing_members(snapshot, liveness))
+    found = [program_unhealthy(member) for member in failing if member.id not in named]
+    return found and offered(found, snapshot, liveness)
 
 
 def _reasons(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[Blocker]:

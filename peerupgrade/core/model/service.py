@@ -9,6 +9,7 @@ from __future__ import annotations
 from peerupgrade.core.model.member import HealthState, Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.versions import Version
 
 
 def is_unconfirmed(record: ClusterRecord, member: Member) -> bool:
@@ -58,6 +59,26 @@ def has_failed_verify(member: Member) -> bool:
     if progress is None or not progress.verify_failure:
         return False
     return member.installed.is_same_build(progress.version)  # else it was replaced by hand
+
+
+def is_failing(member: Member) -> bool:
+    """True if the program fails its probes, its checks, its verify step or most requests."""
+    return is_unhealthy(member) or fails_requests(member) or has_failed_verify(member)
+
+
+def fails_with(release: Version, member: Member) -> bool:
+    """True if this release has not started on the member, or its program fails there."""
+    turn = member.turn_progress
+    if turn and turn.version == release and turn.state is TurnState.FAILED:
+        return turn.step in (TurnStep.RESTART, TurnStep.VERIFY, TurnStep.RETURN)
+    return member.installed == release and is_failing(member)
+
+
+def fails_after_return_to(release: Version, member: Member) -> bool:
+    """True if a rollback or a downgrade has given the member this release, and it fails there."""
+    turn = member.turn_progress
+    went_back = turn and turn.version == release and (turn.is_restoring or turn.before > release)
+    return bool(went_back) and fails_with(release, member)
 
 
 def failure_text(member: Member) -> str:

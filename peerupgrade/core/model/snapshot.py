@@ -86,6 +86,9 @@ class Snapshot(Struct, frozen=True, dict=True):
     bake_due_ms: int = 0  # when the first master took office after the end of a bake time
     failed_member: Crash | None = None  # the last one to leave because its application failed
     stopped: tuple[StoppedNode, ...] = ()  # oldest first; some may have expired
+    is_change_unnoticed: bool = (
+        False  # the store is unverified, and its quarantine has yet to begin
+    )
 
     @cached_property
     def kept(self) -> dict[object, Any]:

@@ -53,15 +53,17 @@ from peerupgrade.core.model.ways import (
     Refusal,
     Way,
     Ways,
+    exclude,
     fix,
     in_words,
     install,
     run,
     wait,
 )
-from peerupgrade.core.raising.blockers import settle_blockers
+from peerupgrade.core.raising.blockers import settle_blockers, verify_blockers
 from peerupgrade.core.raising.startups import is_paused_for_startup
 from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
+from peerupgrade.core.refusals import unverified_error
 
 AGAIN_AFTERWARDS = wait("repeat this command once that has ended")
 
@@ -79,14 +81,26 @@ class Obstacle(Struct, frozen=True):
         return in_words(self.ways)
 
 
+def unverified_obstacle(snapshot: Snapshot) -> Obstacle:
+    """Return why no command works yet. Waiting does not help if a dead member is the cause."""
+    error, now_ms = unverified_error(), snapshot.now_ms
+    missing = [one.subject for one in verify_blockers(snapshot, now_ms)]
+    if snapshot.is_change_unnoticed or now_ms < snapshot.quarantine_until_ms or not missing:
+        return Obstacle(Rule.UNVERIFIED, error.message, error.ways)
+    evidence = f"{error.message}; it waits for {names_in_prose(missing)}"
+    bring_back = fix(
+        "make sure that {nodes} can reach the store, and start {them} if need be", *missing
+    )
+    return Obstacle(Rule.UNVERIFIED, evidence, (bring_back, exclude(*missing)))
+
+
 def obstacles(snapshot: Snapshot, target: Version) -> list[Obstacle]:
     """Return everything that forbids lowering the acting version to `target`."""
     if not is_formed(snapshot):
         return [Obstacle(Rule.FORMING, rule_text(Rule.FORMING), (ASK_WHY,))]
     record = snapshot.record
     if not snapshot.verified:
-        evidence = "the store has not been verified since it restarted or failed over"
-        return [Obstacle(Rule.UNVERIFIED, evidence, (wait(), ASK_WHY))]
+        return [unverified_obstacle(snapshot)]
     if target >= record.acting:
         evidence = f"the cluster acts at {record.acting}, which is not newer than {target}"
         return [
@@ -129,7 +143,7 @@ def _activity_obstacles(
         above = [
             member.id for member in snapshot.members.values() if member.installed != record.acting
         ]
-        others = f", and {names_in_prose(above)} have another version installed" if above else ""
+        others = f", and another version is installed on {names_in_prose(above)}" if above else ""
         undo = (
             run(Act.ROLLBACK, record.acting).to("undo it").before(AGAIN_AFTERWARDS),
             install(record.acting, *above),

@@ -13,8 +13,8 @@ from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.holds import Freeze
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import Refusal, fix, look, start
 from peerupgrade.core.raising.level import require_level
-from peerupgrade.errors import RefusedError
 
 
 class AddFreeze(Struct, frozen=True):
@@ -52,7 +52,7 @@ def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
     }
     period, begins_ms, ends_ms = stored.get(command.period) or parse_period(command.period)
     if record is None:
-        raise RefusedError("there is no cluster yet", rule=Rule.FORMING, hint="start a node")
+        raise Refusal("there is no cluster yet", Rule.FORMING, start(words="start a node"))
     others = tuple(
         freeze
         for freeze in record.freezes
@@ -60,17 +60,17 @@ def change_freezes(snapshot: Snapshot, command: ChangeFreezes) -> SetFreezes:
     )
     if isinstance(command, RemoveFreeze):
         if all(freeze.period != period for freeze in record.freezes):
-            raise RefusedError(
+            raise Refusal(
                 f"there is no freeze {period!r}",
-                rule=Rule.NO_FREEZE,
-                hint="peerupgrade freeze list shows them",
+                Rule.NO_FREEZE,
+                look("peerupgrade freeze list shows them"),
             )
         freezes, kind = others, HistoryKind.UNFROZEN
     else:
         require_level(snapshot, levels.SCHEDULES, "a freeze")
         if ends_ms <= snapshot.now_ms:
-            raise RefusedError(
-                f"the period {period!r} is over", rule=Rule.PERIOD_OVER, hint="check its dates"
+            raise Refusal(
+                f"the period {period!r} is over", Rule.PERIOD_OVER, fix("check its dates")
             )
         added = Freeze(period, begins_ms, ends_ms, command.by, command.reason)
         freezes = tuple(sorted((*others, added), key=lambda freeze: freeze.begins_at_ms))

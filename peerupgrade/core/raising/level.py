@@ -6,8 +6,8 @@ from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import Act, Refusal, fix, run, wait
 from peerupgrade.core.raising.undisturbed import bake_ms
-from peerupgrade.errors import RefusedError
 
 
 def require_level(snapshot: Snapshot, level: int, what: str) -> None:
@@ -26,13 +26,16 @@ def require_level(snapshot: Snapshot, level: int, what: str) -> None:
     older = join_names([member.id for member in members if member.highest_level < level])
     if older:
         why = f"{older} would ignore {what}: the release of peerupgrade there is too old"
-        hint = "replace it; see peerupgrade guide deploy"
+        ways = [fix("replace it; see peerupgrade guide deploy")]
     else:
         why = f"the cluster still uses protocol level {record.level}, which does not know {what}"
-        hint = "wait for the end of the upgrade in progress; the level then rises by itself"
+        ways = [wait("wait for the end of the upgrade in progress; the level then rises by itself")]
         if record.level_bake is not None and not record.level_bake.is_over:
-            hint = "the level rises after the bake time; to end that now: peerupgrade bake end"
-    raise RefusedError(why, rule=Rule.OLDER_RELEASE, hint=hint)
+            ways = [
+                wait("the level rises after the bake time"),
+                run(Act.END_BAKE).to("end that now"),
+            ]
+    raise Refusal(why, Rule.OLDER_RELEASE, *ways)
 
 
 def next_level(snapshot: Snapshot) -> int | None:

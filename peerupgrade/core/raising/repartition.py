@@ -30,8 +30,9 @@ from peerupgrade.core.model.partitions import PARTITIONS_MAX
 from peerupgrade.core.model.record import ClusterRecord, Repartition
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import ASK_WHY, Refusal, fix, wait
 from peerupgrade.core.raising.level import require_level
-from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.errors import ConfigError
 
 
 class ChangePartitions(Struct, frozen=True):
@@ -53,29 +54,25 @@ def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepar
     if not 1 <= to <= PARTITIONS_MAX:
         raise ConfigError(f"{to} partitions are not possible", hint=f"use 1 to {PARTITIONS_MAX}")
     if record is None or record.acting is None:
-        raise RefusedError(
-            rule_text(Rule.FORMING),
-            rule=Rule.FORMING,
-            hint="peerupgrade why shows what blocks it",
-        )
+        raise Refusal(rule_text(Rule.FORMING), Rule.FORMING, ASK_WHY)
     require_level(snapshot, levels.PARTITIONS, "partitions")
     if record.repartition is not None:
-        raise RefusedError(
+        raise Refusal(
             f"records are already being moved to {record.repartition.to} partitions",
-            rule=Rule.REPARTITION_UNDER_WAY,
-            hint="wait for its end; peerupgrade data show shows the progress",
+            Rule.REPARTITION_UNDER_WAY,
+            wait("wait for its end; peerupgrade data show shows the progress"),
         )
     if record.downgrade is not None:
-        raise RefusedError(
+        raise Refusal(
             f"a downgrade to {record.downgrade.version} is in progress",
-            rule=Rule.DOWNGRADE_UNDER_WAY,
-            hint="wait a moment for the master's decision",
+            Rule.DOWNGRADE_UNDER_WAY,
+            wait("wait a moment for the master's decision"),
         )
     if to == record.partitions:
-        raise RefusedError(
+        raise Refusal(
             f"the shared data already has {to} partitions",
-            rule=Rule.SAME_PARTITIONS,
-            hint="give another number",
+            Rule.SAME_PARTITIONS,
+            fix("give another number"),
         )
     change = Repartition(
         before=record.partitions,

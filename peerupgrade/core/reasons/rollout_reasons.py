@@ -97,8 +97,7 @@ def ways_to_end(rollout: Rollout) -> Ways:
         )
         return ASK_WHY, *ends
     if rollout.phase is RolloutPhase.ROLLING_BACK:
-        skips = (_skip(turn.node).to("stop waiting for {nodes}") for turn in rollout.turns[:1])
-        return wait("wait until every node has the last good release"), *skips, ASK_WHY
+        return wait("wait until every node has the last good release"), ASK_WHY
     return NO_ACTION, _ABORT.to("stop it")
 
 

@@ -103,6 +103,7 @@ from peerupgrade.core.rollout.rollback import (
     reopened_rollback,
     roll_back_all,
     rollback_target,
+    stop_going_back,
     with_last_good,
 )
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
@@ -295,18 +296,19 @@ def _undo(snapshot: FormedSnapshot) -> Ways:
     return (run(Act.ROLLBACK, good).to("return to the last good release"),)
 
 
-def _check_idle(record: ClusterRecord) -> None:
-    check_obstacles(requested_obstacles(record))
-    if (rollout := record.rollout) is not None:
-        ways = (
-            way.before(AGAIN_AFTERWARDS) if way.act in (Act.ABORT, Act.ROLLBACK) else way
-            for way in ways_to_end(rollout)
-        )
+def _check_idle(snapshot: Snapshot) -> None:
+    check_obstacles(requested_obstacles(snapshot.record))
+    if has_rollout(snapshot):
+        rollout = snapshot.record.rollout
+        ends = ways_to_end(rollout)
+        if rollout.phase is RolloutPhase.ROLLING_BACK:
+            ends += (stop_going_back(snapshot),)
+        ways = (way if way.words else way.before(AGAIN_AFTERWARDS) for way in ends)
         raise Refusal(in_progress(rollout), Rule.ROLLOUT_UNDER_WAY, *ways)
 
 
 def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTask) -> Rollout:
-    _check_idle(record)
+    _check_idle(snapshot)
     require_level(snapshot, levels.TASKS, "tasks")
     require_level(snapshot, *command.strategy.needs_level())
     rollout = Rollout(record.next_id, record.acting, command.by, command.reason, snapshot.now_ms)
@@ -321,7 +323,7 @@ def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTa
 
 def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout) -> Rollout:
     version = command.version
-    _check_idle(record)
+    _check_idle(snapshot)
     if version < record.floor:
         raise Refusal(
             f"the cluster acts at {record.floor}, which is newer than {version}",

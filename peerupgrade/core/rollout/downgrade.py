@@ -34,7 +34,18 @@ from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.model.ways import ASK_WHY, Act, Way, Ways, fix, install, look, run, wait
+from peerupgrade.core.model.ways import (
+    ASK_WHY,
+    Act,
+    Refusal,
+    Way,
+    Ways,
+    fix,
+    install,
+    look,
+    run,
+    wait,
+)
 from peerupgrade.core.raising.downgrade import (
     Obstacle,
     RequestDowngrade,
@@ -61,7 +72,6 @@ from peerupgrade.core.rollout.rollback import (
     rollback_target,
 )
 from peerupgrade.core.rollout.turns import turn_progress
-from peerupgrade.errors import RefusedError
 
 SEE_VERSIONS = look("peerupgrade members lists the installed versions")
 _ITS_END = wait("wait until the rollout has ended")
@@ -213,8 +223,8 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         hindrances = obstacles(snapshot, version)
     try:
         require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
-    except RefusedError as refusal:
-        hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, (fix(refusal.hint),)))
+    except Refusal as refusal:
+        hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.ways))
     newer = [member for member in snapshot.members.values() if member.installed > version]
     if are_all_left_alone(newer):
         names = [member.id for member in newer]
@@ -240,7 +250,7 @@ def _in_the_way(snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngr
     if repeated_rollout(snapshot, command) is not None:
         evidence = f"the rollback to {version} has begun already"
         ways = (ASK_WHY,) if rollout.pause else (wait("wait for its end, or add --wait"), ASK_WHY)
-    elif rollout.kind.can_be_rolled_back and good is not None and good >= snapshot.record.acting:
+    elif good and rollout.kind.can_be_rolled_back and not is_too_late(snapshot.record, rollout):
         evidence += f", and the last good release is {good}"
         if rollout.phase is not RolloutPhase.ROLLING_BACK:
             back = run(Act.ROLLBACK, good)

@@ -22,21 +22,21 @@ from peerupgrade.core.messages.requests import (
     SetRollout,
 )
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.service import is_broken
+from peerupgrade.core.model.service import fails_after_return_to
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
     ASK_WHY,
     DEPLOY_FIX,
-    ROLL_OUT_FIX,
     Act,
+    If,
     Refusal,
     Way,
     Ways,
     install,
 )
 from peerupgrade.core.raising.blockers import highest_installed
+from peerupgrade.core.raising.downgrade import check_obstacles, unverified_obstacle
 from peerupgrade.core.raising.freezes import RemoveFreeze
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
@@ -58,8 +58,8 @@ _CHANGES: dict[str, tuple[str, object]] = {
 
 
 def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | None:
-    """Return the command that a way for one node stands for; None if other rules decide on it."""
-    node, now, first = "".join(way.nodes), "--now" in way.arguments, "".join(way.arguments[:1])
+    """Return the command that a way has for its first node; None if other rules decide on it."""
+    node, now, first = "".join(way.nodes[:1]), "--now" in way.arguments, "".join(way.arguments[:1])
     if way.act in (Act.ROLLBACK, Act.ROLL_OUT):
         version = format_version(scheme, first) if first != A_WORKING_RELEASE else None
         if version is None:
@@ -113,24 +113,26 @@ class Offers:
         if way.words or snapshot.record is None:
             return way
         if not snapshot.verified:  # members may be excluded once they have had time to report
-            is_early = snapshot.record.identity or snapshot.now_ms < snapshot.quarantine_until_ms
+            is_early = (
+                snapshot.is_change_unnoticed or snapshot.now_ms < snapshot.quarantine_until_ms
+            )
             return way if way.act == Act.EXCLUDE and not is_early else None
         if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
             return None  # mutant: R80 half
         completed = _completed(snapshot, way) if is_formed(snapshot) else way
         if completed and completed.act == Act.ROLLBACK and _has_failed(snapshot, completed):
-            return None  # mutant: R80 target
+            completed = completed.only(If.OLDER_TRUSTED)  # mutant: R80 target
         return completed and _accepted(snapshot, completed, snapshot.record.scheme)
 
 
 def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
     """Name the version of a rollback. A cluster of containers gets releases from its platform."""
     goes_back = way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments)
-    if not goes_back and way != ROLL_OUT_FIX:
+    if not goes_back and (way.act, way.arguments) != (Act.ROLL_OUT, (A_WORKING_RELEASE,)):
         return way
     record, on_platform = snapshot.record, are_all_left_alone(snapshot.members.values())
     if not goes_back:
-        return DEPLOY_FIX if on_platform else None if record.rollout is not None else way
+        return DEPLOY_FIX if on_platform else None if record.rollout or record.downgrade else way
     if (target := rollback_target(snapshot)) is None:
         return None
     if on_platform and target >= record.acting:
@@ -140,14 +142,8 @@ def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
 
 def _has_failed(snapshot: Snapshot, rollback: Way) -> bool:
     """True if an earlier rollback to this release has left a node broken."""
-    is_over = snapshot.record is not None and snapshot.record.rollout is None
-    return is_over and bool(groups.names_where(snapshot, _broke_with, rollback.arguments[0]))
-
-
-def _broke_with(release: str, member: Member) -> bool:
-    turn = member.turn_progress
-    went_back = turn is not None and turn.before > turn.version == member.installed
-    return went_back and member.installed.text == release and is_broken(member)
+    release = snapshot.record and format_version(snapshot.record.scheme, rollback.arguments[0])
+    return bool(release and groups.names_where(snapshot, fails_after_return_to, release))
 
 
 def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
@@ -159,7 +155,8 @@ def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
         detours = (other for other in refused.ways if other.act == Act.ABORT and other.then)
         newest = highest_installed(snapshot)
         has_work = isinstance(command, StartDowngrade) and newest and newest > command.version
-        return next(detours, None) if has_work else None
+        detour = next(detours, None) if has_work else None
+        return detour and replace(detour, condition=way.condition)
     except PeerUpgradeError:
         return None
     return way
@@ -175,6 +172,8 @@ def _would_leave_half(snapshot: Snapshot, way: Way) -> bool:
 def carry_out(snapshot: Snapshot, command: commands.OperatorCommand) -> CommandRequest:
     """Do what `apply_command` does, but let a refusal offer only commands that are accepted."""
     try:
+        if not snapshot.verified:
+            check_obstacles([unverified_obstacle(snapshot)])
         return commands.apply_command(snapshot, command)
     except Refusal as refused:
         ways = Offers(snapshot).of(refused.ways) or (ASK_WHY,)

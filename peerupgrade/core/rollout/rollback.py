@@ -10,14 +10,24 @@ from msgspec.structs import replace
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.model.good_release import given_up, good_release, is_given_up, is_too_late
 from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
-from peerupgrade.core.model.rollout_kinds import RolloutKind
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import is_broken
-from peerupgrade.core.model.snapshot import FormedSnapshot
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
 from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.ways import ASK_WHY, Act, Way, run
 from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.rollout.changes import abandon_turn, with_rollout
-from peerupgrade.core.rollout.members import is_work_of, pending_members, takes_part, version_before
+from peerupgrade.core.rollout.members import (
+    is_work_of,
+    members_not_back,
+    names_in_turn,
+    pending_members,
+    pending_names,
+    takes_part,
+    version_before,
+)
 
 _GIVEN_UP_MAX = 16  # they are part of the cluster record
 
@@ -64,12 +74,14 @@ def rollback_target(snapshot: FormedSnapshot) -> Version | None:
     record, rollout = snapshot.record, snapshot.record.rollout
     if rollout is not None and rollout.kind is RolloutKind.DOWNGRADE:
         return rollout.version
-    if rollout is None or rollout.kind.keeps_versions:
-        rollout, newest = reopened_rollback(snapshot), highest_installed(snapshot)
-        if newest is not None and newest > record.acting:  # as if a rollout had brought it
-            rollout = Rollout(record.next_id, newest, "", "", snapshot.now_ms)
-        elif rollout is not None and not needs_repair(snapshot, rollout):
-            rollout = None
+    if rollout is not None and rollout.kind.keeps_versions:
+        rollout = None
+    newest = highest_installed(snapshot) or record.acting
+    if newest > record.acting and (rollout is None or is_too_late(record, rollout)):
+        # It was deployed by hand, and is treated as if a rollout had brought it.
+        rollout = Rollout(record.next_id, newest, "", "", snapshot.now_ms)
+    elif rollout is None and (back := reopened_rollback(snapshot)) and needs_repair(snapshot, back):
+        rollout = back
     if rollout is not None:
         rollout = with_last_good(snapshot, rollout)
         if not is_too_late(record, rollout):
@@ -82,6 +94,21 @@ def rollback_target(snapshot: FormedSnapshot) -> Version | None:
     if last is not None and last.version == str(record.acting):
         return format_version(record.scheme, last.before)
     return None
+
+
+def stop_going_back(snapshot: RolloutSnapshot) -> Way:
+    """Return the way to end a downgrade or a rollback early.
+
+    A rollback cannot be aborted, but it ends once its nodes are skipped. The waiting nodes come
+    first, because they would get their turns as soon as the others are out of the way.
+    """
+    rollout = snapshot.record.rollout
+    if rollout.phase is not RolloutPhase.ROLLING_BACK:
+        return run(Act.ABORT).to("give up")
+    begun = names_in_turn(snapshot).union(member.id for member in members_not_back(snapshot))
+    left = filter(None, (pending_names(snapshot), begun - rollout.skipped_set))
+    skips = [Way(Act.SKIP, tuple(sort_naturally(names))) for names in left]
+    return skips[0].to("end the rollback early").before(*skips[1:]) if skips else ASK_WHY
 
 
 def reopened_rollback(snapshot: FormedSnapshot, by: str = "", reason: str = "") -> Rollout | None:

@@ -17,8 +17,8 @@ from peerupgrade.core.model.names import join_names, sort_naturally
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.service import is_broken
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.ways import Refusal, fix, wait
 from peerupgrade.core.rollout.budget import members_down_in_store
-from peerupgrade.errors import RefusedError
 
 
 def with_budget_left(
@@ -50,10 +50,11 @@ def with_budget_left(
         return request
     if len(reasons) >= request.budget:  # mutant: R29 any reason
         down = join_names([f"{name} {reasons[name]}" for name in sort_naturally(reasons)])
-        raise RefusedError(
+        raise Refusal(
             f"{request.id!r} must not be taken down: at most {request.budget} may be down at once,"
             f" and {down}",
-            rule=Rule.BUDGET_SPENT,
-            hint="wait until they serve again, repair them first, or raise the --budget",
+            Rule.BUDGET_SPENT,
+            wait("wait until they serve again"),
+            fix("repair them first, or raise the --budget"),
         )
     return replace(request, budget=request.budget - len(only_known_here))

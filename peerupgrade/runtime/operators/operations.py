@@ -453,10 +453,7 @@ class Operations:
             UnavailableError: The store did not answer; the change may have been made.
         """
         for _ in range(_COMMAND_ATTEMPTS):  # the master may change the record at the same time
-            snapshot = await self._snapshot()
-            if not snapshot.verified:
-                raise unverified_error()
-            request = carry_out(snapshot, command)
+            request = carry_out(await self._snapshot(), command)
             reply = await self.ports.store.call(request)
             if not isinstance(reply, replies.Conflict):
                 return self._accepted(request, reply)

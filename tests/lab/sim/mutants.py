@@ -11,6 +11,7 @@ MUTANTS = [
     Mutant("R80 spread", "advice spreads a release that fails", "[]"),
     Mutant("R80 gone", "excluding the failed host lets its release spread", "ways"),
     Mutant("R80 target", "a rollback to a release that has just failed is advised", "completed"),
+    Mutant("R80 older", "skips spread an older release that fails", "True"),
     Mutant("R80 last", "advice takes down the last host that serves", "list(blocker.ways)"),
     Mutant("R80 skip", "a dead host is to be skipped in a downgrade", "False"),
     Mutant("R80 dead", "the program of a dead host is to be repaired", "blocker"),

@@ -25,6 +25,7 @@ from peerupgrade.core.model.service import (
     is_drained,
     is_unhealthy,
 )
+from peerupgrade.core.model.snapshot import is_formed
 from peerupgrade.core.model.ways import NO_ACTION, Act, Refusal, Way
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
@@ -119,7 +120,8 @@ class Following:
             world.feed(machine, SetAway(False))
         dead = [machine for machine in world.machines.values() if machine.node is None]
         world.narrate("the operator arrives")
-        if dead and len(world.machines) > 1 and rng.random() < 0.5:
+        is_needed = not is_formed(operator.state())  # a new cluster waits for every machine
+        if dead and not is_needed and len(world.machines) > 1 and rng.random() < 0.5:
             world.narrate(f"{world.machines.pop(rng.choice(dead).name).name} is gone for good")
         self._coverage.note("S65")
         refusal = self._try_a_command() if rng.random() < 0.5 else None
@@ -228,7 +230,7 @@ class Following:
             for one in failing
             if one.installed in world.versions
         )
-        bad = self._condemned | set(filter(world.is_bad, indexes))
+        bad = set(filter(world.is_bad, (*self._condemned, *indexes)))
         releases = enumerate(world.versions)
         return bad | {at for at, version in releases if record and is_given_up(record, version)}
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import pairwise, takewhile
+from itertools import pairwise, product, takewhile
 
 from peerupgrade.api.concerns import shown_headline
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import member_list, upgrade_response
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.explain.node_status import for_visitor, local_blockers, node_status
-from peerupgrade.core.explain.why import explain
+from peerupgrade.core.explain.why import explain, other_failures
 from peerupgrade.core.liveness.verdicts import NO_EVIDENCE, judge
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import inputs, requests
@@ -27,6 +27,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.service import fails_after_return_to
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
@@ -36,10 +37,11 @@ from peerupgrade.core.model.ways import (
     If,
     Way,
     Ways,
+    run,
     start,
 )
 from peerupgrade.core.reasons.node_reasons import no_master, store_unreachable
-from peerupgrade.core.refusals import refusal_error, unverified_error
+from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.rollout.commands import OperatorCommand, StartRollout
 from peerupgrade.core.rollout.offers import Offers, carry_out, command_of
 from peerupgrade.errors import RefusedError, UnknownMemberError
@@ -94,7 +96,11 @@ class Operator:
         own, evidence = for_visitor([no_master("", None, 0)], seen), NO_EVIDENCE
         if not world.store.up:
             own = [store_unreachable("", "", 0)]
-        asked = next((one for one in world.machines.values() if _answers(one)), None)
+        running = list(filter(_answers, world.machines.values()))
+        if seen.record and not all(member.check_in_ms for member in seen.members.values()):
+            # Only the master is sure to miss a member whose old peerupgrade does not check in.
+            running = [one for one in running if one.name == seen.record.master] or running
+        asked = next(iter(running), None)
         if asked is not None and asked.node is not None:
             now_s = world.clock_s(asked)
             own = local_blockers(node_status(asked.node, now_s), seen.now_ms, world.store.up)
@@ -112,6 +118,8 @@ class Operator:
     def advice(self, report: ClusterReport) -> list[Advice]:
         """Return the errors of refused nodes, and then the blockers, the most urgent first."""
         blockers = sorted(report.blockers, key=lambda one: (not one.is_urgent, one.in_progress))
+        if report.live and report.snapshot is not None:
+            blockers += other_failures(report.snapshot, report.liveness, report.blockers)
         offers = Offers(self.state())  # a node's error cannot know that the store restarts later
         errors = filter(None, map(_error_of, self.world.machines.values()))
         refusals = [
@@ -134,18 +142,10 @@ class Operator:
         return None
 
     def can(self, way: Way) -> bool:
-        """True if the condition of a way holds, and it is more than a look, and possible.
-
-        "If it lasts" never holds, because the screen must change by itself then.
-        """
+        """True if the condition of a way holds, and it is more than a look, and possible."""
         world, machines = self.world, self._machines(way)
-        if way.condition in (If.GONE, If.STOPPED, If.REPLACED):
-            return any(map(self._is_gone, way.nodes))
-        if way.condition == If.LASTS or (way.condition == If.TRUSTED and not self._trusts_newest()):
+        if not self._holds(way):
             return False
-        if way.condition == If.VICTIM:
-            newest = max(machine.version for machine in world.machines.values())
-            return world.is_bad(newest) and not world.is_repairable(machines)
         if way.act == Act.START and not way.nodes:
             return any(machine.node is None for machine in machines)
         if way.act in (Act.START, Act.INSTALL):
@@ -155,6 +155,26 @@ class Operator:
         if way.act == Act.ROLL_OUT:
             return bool(self._release(way))
         return way.act != Act.LOOK
+
+    def _holds(self, way: Way) -> bool:
+        """Check a way's condition. "If it lasts" never holds: the screen must change by itself."""
+        world = self.world
+        match way.condition:
+            case If.GONE | If.STOPPED | If.REPLACED:
+                return any(map(self._is_gone, way.nodes))
+            case If.TRUSTED:
+                return self._trusts_newest()
+            case If.OLDER_TRUSTED:
+                members = world.store.state.members.values()
+                return not any(
+                    world.is_bad(release) and fails_after_return_to(version, member)
+                    for (release, version), member in product(enumerate(world.versions), members)
+                )
+            case If.VICTIM:
+                newest = max(machine.version for machine in world.machines.values())
+                return world.is_bad(newest) and not world.is_repairable(self._machines(way))
+            case _:
+                return way.condition != If.LASTS
 
     def _machines(self, way: Way) -> list[Machine]:
         """Return the machines that a way is about, as far as they exist."""
@@ -234,8 +254,6 @@ class Operator:
 
     def order(self, command: OperatorCommand) -> None:
         """Give a command, and raise its refusal."""
-        if self.world.store.verified_record is None:
-            raise unverified_error()
         self._ask(carry_out(self.state(), command))
 
     def _do(self, way: Way) -> None:
@@ -244,6 +262,9 @@ class Operator:
             self._do_outside(way, self._machines(way))
         elif way.act == Act.ROLL_OUT:
             self.order(StartRollout(parse_version(self._release(way)), _BY))
+        elif way.act == Act.SKIP and len(way.nodes) > 1:
+            for name in way.nodes:
+                self._do(run(Act.SKIP, *way.arguments, node=name))
         elif way.act == Act.RESIGN:
             for machine in self._machines(way):
                 world.feed(machine, inputs.Resign())
@@ -260,9 +281,10 @@ class Operator:
             world.network.resubscribe(*world.machines.values())
         elif way.act == Act.FIX:
             world.repair(machines)
+        release = self._release(way) if way.act == Act.INSTALL else ""
         for machine in machines:
-            if way.act == Act.INSTALL:
-                world.install_by_hand(machine, self._release(way))
+            if release:
+                world.install_by_hand(machine, release)
             elif way.act == Act.RESET:
                 machine.disk, machine.disk_lost = PersistedState(), True
             elif way.act == Act.UPDATE:

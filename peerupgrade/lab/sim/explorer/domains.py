@@ -165,7 +165,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Tombstone.id, Tombstone.by, Tombstone.reason, Tombstone.at_ms,
         Snapshot.members, Snapshot.now_ms, Snapshot.quarantine_until_ms,
         Snapshot.unverified_since_ms, Snapshot.excluded, Snapshot.slots, Snapshot.collections,
-        Snapshot.steps,
+        Snapshot.steps, Snapshot.is_change_unnoticed,
         StoreState.members, StoreState.excluded, StoreState.unverified_identity,
         StoreState.quarantine_until_ms, StoreState.unverified_since_ms, StoreState.history,
         StoreState.slots, StoreState.collections, StoreState.steps, StoreState.notes,

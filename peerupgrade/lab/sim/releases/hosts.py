@@ -103,7 +103,7 @@ class Hosts(World):
         flaws = map(self.programs.flaw_on, self.machines.values())
         if any(flaw.harms_others for flaw in flaws) and not all(map(self.works, machines)):
             return False
-        return all(self.works(one) or not self.is_bad(one.version) for one in machines)
+        return World.is_repairable(self, machines)
 
     def repair(self, machines: Sequence[Machine]) -> None:
         """Bring the source back, and remove the flaws that show on one machine only."""

@@ -29,7 +29,7 @@ from peerupgrade.lab.sim.releases.ledger import Ledger
 from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
 from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERVISION
 
-_VERSIONS = ("1.0", "2.0", "2.1", "3.0", "4.0")
+_VERSIONS = ("1.0", "2.0", "2.1", "3.0", "4.0", "5.0")  # the last is left for a hotfix
 _OFTEN = (Flaw.BREAKS_SHARED, Flaw.FAILS_REQUESTS, Flaw.FAILS_VERIFY, Flaw.EXITS_AT_ONCE)
 _FLAWS = (*Flaw, *_OFTEN, *[Flaw.NONE] * 10)
 _OWN_HOLD = SetHold(OPERATOR, "until Monday")
