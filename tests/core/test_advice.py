@@ -13,9 +13,11 @@ from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, ProcessReport, Tombstone
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.ways import Act, If, run
+from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.core.rollout.offers import Offers, carry_out
+from peerupgrade.core.rollout.order import next_members
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member
 from tests.core.rollouts import NOW_MS, at, brought, ended, health, rollout, turn, view
@@ -201,3 +203,10 @@ def test_an_unhealthy_program_that_blocks_nothing_gets_advice_as_a_warning():
     why = why_response(ClusterReport(tuple(told(shown)), True, NOW_MS, "", shown, NOW_MS))
     assert why.blockers == ()
     assert "fix the program or its release on a" in str(why.warnings)
+
+
+def test_a_hotfix_begins_with_the_node_that_fails_its_requests():
+    fix = rollout(version=V("2.1"))
+    shown = view(member("a"), member("b", "2.0", process=FAILS), rollout=fix, master="")
+    assert [one.id for one in next_members(shown, NOW_MS)] == ["b"]
+    assert forecast_rollout(shown, fix, 0).batches[0].members == ("b",)

@@ -105,12 +105,15 @@ def _with_way_to_stop(blockers: Iterable[Blocker], snapshot: FormedSnapshot) -> 
     failed = groups.names_where(snapshot, fails_after_return_to, older)
     if not failed or not pending_names(snapshot):  # mutant: R80 older
         return blockers
-    stop = stop_going_back(snapshot)
+    stop = stop_going_back(snapshot).only(If.OLDER_AT_FAULT)
 
     def with_choice(blocker: Blocker) -> Blocker:
-        ways = [way.only(If.OLDER_TRUSTED) if way.act in _GOES_ON else way for way in blocker.ways]
-        is_due = blocker.subject in failed or any(way.act == Act.RESUME for way in ways)
-        return replace(blocker, ways=(*ways, stop) if is_due else tuple(ways))
+        goes_on = [way for way in blocker.ways if way.act in (Act.SKIP, Act.RESUME)]
+        if not (goes_on or blocker.subject in failed):
+            return blocker
+        kept = (way for way in blocker.ways if way.act != Act.ABORT)
+        ways = (way.only(If.OLDER_TRUSTED) if way in goes_on else way for way in kept)
+        return replace(blocker, ways=(*ways, stop))
 
     return map(with_choice, blockers)
 

@@ -13,7 +13,7 @@ from peerupgrade.core.model.member import Health, JobRun
 from peerupgrade.core.model.old_names import OldNodeStatus
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import Way, fix, install, start, wait
 from peerupgrade.core.node import NodeCore
@@ -212,13 +212,13 @@ def for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
     `own` lists what blocks an upgrade, as seen by the command's temporary node, and the adapted
     list is returned. A temporary node cannot become master, so the advice to start a real node is
     added. If the cluster has no members, such as a service that is scaled to zero, it needs no
-    master, and the problem is dropped.
+    master unless a rollout is open, and the problem is dropped.
     """
     corrected = []
     for blocker in own:
         if blocker.code is not reasons.no_master.code:
             corrected.append(blocker)
-        elif snapshot.members:
+        elif snapshot.members or has_rollout(snapshot):
             ways = (start(words="if no node runs, start one"), *blocker.ways)
             evidence = blocker.evidence
             if all(member.has_lease_ended(snapshot.now_ms) for member in snapshot.members.values()):

@@ -63,6 +63,7 @@ class If(StrEnum):
     REPLACED = "if that node and its state directory are gone for good"
     TRUSTED = "if the release is not at fault"
     OLDER_TRUSTED = "if the older release is not at fault"
+    OLDER_AT_FAULT = "if the older release is at fault"
     VICTIM = "if the release that is being removed is what breaks {nodes}"
     DISPENSABLE = "if its work is done, or can be left to a newer release"
     FINISHED = "once the owner of the slot has finished"

@@ -226,7 +226,7 @@ def _most_urgent_first(
         return _by_rank(snapshot, awaiting_repair(snapshot), *ranks, pending_names(snapshot))
     if not upgrades_allowed:
         return _by_rank(snapshot, rollout.rolling_back_set)
-    broken = groups.names_where(snapshot, _is_first)
+    broken = groups.names_where(snapshot, is_first)
     repairs = awaiting_repair(snapshot) - groups.names_where(snapshot, is_last)
     return _by_rank(snapshot, repairs, rollout.rolling_back_set | broken, pending_names(snapshot))
 
@@ -241,12 +241,12 @@ def _by_rank(snapshot: Snapshot, *ranks: frozenset[str]) -> Iterator[Member]:
         left -= names
 
 
-def _is_first(member: Member) -> bool:
-    """True if a member is upgraded first, because its program is broken anyway.
+def is_first(member: Member) -> bool:
+    """True if a member is upgraded first, because its program fails anyway.
 
     A member with the label `upgrade=last` is never first.
     """
-    return is_broken(member) and not is_last(member)
+    return (is_broken(member) or fails_requests(member)) and not is_last(member)
 
 
 def _can_be_upgraded(record: RolloutRecord, member: Member, now_ms: int) -> bool:

@@ -122,9 +122,7 @@ class Operator:
             blockers += other_failures(report.snapshot, report.liveness, report.blockers)
         offers = Offers(self.state())  # a node's error cannot know that the store restarts later
         errors = filter(None, map(_error_of, self.world.machines.values()))
-        refusals = [
-            Advice(one.source, offers.of(one.ways)) for one in errors if self.world.store.up
-        ]
+        refusals = [one for one in errors if self.world.store.up and offers.of(one.ways[:1])]
         return [
             *refusals,
             *(
@@ -164,9 +162,9 @@ class Operator:
                 return any(map(self._is_gone, way.nodes))
             case If.TRUSTED:
                 return self._trusts_newest()
-            case If.OLDER_TRUSTED:
+            case If.OLDER_TRUSTED | If.OLDER_AT_FAULT:
                 members = world.store.state.members.values()
-                return not any(
+                return (way.condition == If.OLDER_AT_FAULT) == any(
                     world.is_bad(release) and fails_after_return_to(version, member)
                     for (release, version), member in product(enumerate(world.versions), members)
                 )
