@@ -55,6 +55,19 @@ async def acts_at(agents, asked, version):
     await eventually(reached, 120)
 
 
+async def test_a_master_of_the_last_release_carries_out_a_rollback(agents, last_release):
+    agents.releases = {"a": last_release}
+    for name in "ac":  # the first node becomes the master, and so has the last turn
+        agents.start(name, lock_ttl_s="30", **commands(agents, name))
+        await acts_at(agents, name, "1.0")
+    await agents.formed("a", "c")
+    await agents.ask("c", "upgrade", "start", "2.0", "--canary", "1", "--wait")
+    assert (await agents.members("c"))["c"]["installed"] == "2.0"
+    code, _, said = await agents.ask("c", "rollback", "1.0", "--yes", "--wait")
+    assert code == ExitCode.OK, said
+    assert {one["installed"] for one in (await agents.members("c")).values()} == {"1.0"}
+
+
 @pytest.mark.trial
 @pytest.mark.parametrize("masters", [OLD, NEW], ids=["old master", "new master"])
 async def test_agents_of_two_releases_do_everything_together(agents, store, last_release, masters):
