@@ -9,6 +9,7 @@ from math import inf
 from operator import attrgetter
 from typing import Any, TypeAlias
 
+from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import good_release, is_given_up, is_too_late, way_back
@@ -329,13 +330,16 @@ def names_in_doubt(snapshot: Snapshot) -> frozenset[str]:
 
 
 def impaired_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members whose program's health is in doubt, or that are drained.
+    """Return the members whose condition counts as down, or whose latest probe has failed.
 
     Members that an operator has skipped are left out, because the skip tells the rollout to go on
     without them.
     """
-    impaired = groups.names_where(snapshot, is_in_doubt) | groups.names_where(snapshot, is_drained)
-    return impaired - _skipped_by_operator(snapshot)
+    return groups.names_where(snapshot, _is_impaired) - _skipped_by_operator(snapshot)
+
+
+def _is_impaired(member: Member) -> bool:
+    return condition_of(None, member).counts_as_down or is_in_doubt(member)
 
 
 def broken_by_rollout(snapshot: Snapshot) -> frozenset[str]:

@@ -258,7 +258,9 @@ class Following:
         """Judge the loss of the last host that serves. Its release may break the others."""
         world, record = self.world, self.world.store.state.record
         rollout = record.rollout if record is not None else None
-        is_chosen = rollout is not None and len(rollout.turns) > 1  # by the operator's own budget
+        budget = rollout.strategy.budget if rollout and Act.CHANGE not in self._blamed else 0
+        # The operator's own budget may allow it.
+        is_chosen = rollout and (len(rollout.turns) > 1 or budget >= len(world.store.state.members))
         if len(world.store.state.members) > 1 and not (is_chosen or world.is_bad(machine.version)):
             require(f"S66: {self._blamed} takes down {machine.name}, the last host that serves")
 
