@@ -198,4 +198,8 @@ def about(revision: Revision, wait: Wait) -> Wait:
 
 
 def _still_mapped(what: object) -> Wait:
-    return Wait(f"{what}. Deploy a release without that attribute", needs_operator=True)
+    remedy = (
+        "If a later revision adds that column again, go back to the release that added this"
+        " contraction until it has run. Otherwise deploy a release that does not map the column"
+    )
+    return Wait(f"{what}. {remedy}", needs_operator=True)

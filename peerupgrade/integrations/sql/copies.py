@@ -54,11 +54,12 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
                     *(script.revision, name),
                 )
             is_synced = any(_syncs(one, name) for one in deploy.values())
-            copier = next((key for key, one in deploy.items() if _copies(one, name)), None)
-            if copier and not is_synced and not Waivers.of(script).may_lose(name):
+            keys = (key for key, one in deploy.items() if _copies(one, name))
+            found = " and ".join(f"revision {key} copies {name}" for key in keys)
+            if found and not is_synced and not Waivers.of(script).may_lose(name):
                 raise ConfigError(
-                    f"revision {copier} copies {name}, but the previous release keeps writing"
-                    f" there, and those values would be lost when the cluster drops it",
+                    f"{found}, but the previous release keeps writing there, and those values"
+                    " would be lost when the cluster drops it",
                     hint="use replace_column, or a trigger and a backfill (see `peerupgrade guide"
                     f" sql`); if no such write matters, write {waiver('lossy', name)} at the top"
                     f" of revision {script.revision}",

@@ -320,6 +320,6 @@ def _may_have_backfills(expansion: Script) -> bool:
 
 def _remedy(due: Script) -> str:
     return (
-        "Deploy it after that. For a database that is catching up, run `alembic upgrade"
-        f" {due.revision}`, start the application, and then repeat this command."
+        f"First deploy the release that added {due.revision}, without the later revision, and let"
+        " the cluster finish it. Even a database that is catching up cannot skip that release."
     )

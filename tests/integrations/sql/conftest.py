@@ -1,6 +1,7 @@
 """An Alembic project with a table of accounts, on SQLite and on PostgreSQL."""
 
 import asyncio
+import shutil
 from copy import copy
 
 import pytest
@@ -59,6 +60,8 @@ class Project:
         for phase, release in label.items():
             top += f"\nrelease, phase = {release!r}, {phase!r}"
         self.path(name).write_text(REVISION.format(name=name, parent=self.head, top=top, code=code))
+        # Python misses an edit within the same second that keeps the size of the file.
+        shutil.rmtree(self.directory / "versions/__pycache__", ignore_errors=True)
         self.head = name
 
     def append(self, line):

@@ -2,9 +2,11 @@
 
 Each release changes one field of a table. It is either refused with nothing changed, or both
 releases can write until the drop, every accepted value is found afterwards, and no view is gone.
-The new release writes from the moment at which a node would let it serve.
+The new release writes from the moment at which a node would let it serve. Some databases try
+to skip a release, and some copies are refused; the test then does what the refusal says.
 """
 
+import re
 from collections import Counter
 from contextlib import suppress
 from itertools import count
@@ -12,6 +14,7 @@ from random import Random
 
 import pytest
 import sqlalchemy as sa
+from alembic.util import CommandError
 from sqlalchemy.exc import DBAPIError
 
 from peerupgrade.errors import ConfigError
@@ -123,12 +126,20 @@ class History:
             project.add(f"{field}{number}", *(one.replace("@", field) for one in lines), **label)
         self.write(old)
         try:
+            if is_skipped := self.random.random() < 0.5:
+                self.skip(field)
             project.upgrade()
         except ConfigError as error:
             refusal = str(error)
         else:
             self.bake(new, None if "copy" in kind else head)
-            return self.contract(field, new)
+            outcomes = [self.contract(field, new)]
+            if is_skipped:
+                self.reuse(field)
+                self.old = new | {f"second {field}": (field, 1)}
+                self.write(new, self.old)
+                self.check(self.old)
+            return outcomes + ["caught up"] * is_skipped
         assert f"item.{field}" in refusal
         assert "copy" in kind or self.rules[field] in RULES, refusal
         assert self.columns() == columns
@@ -137,7 +148,30 @@ class History:
         project.head = head
         self.write(old)
         self.check(old)
-        return "refused"
+        if "use replace_column" in refusal:
+            self.kinds[field] = "convert"
+        elif "may reject" in refusal and "INDEX" in self.rules[field]:
+            self.run(f"DROP INDEX {field}_rule")
+            self.rules[field] = HARMLESS[0]
+        else:
+            return ["refused"]
+        return ["refused", "followed", *self.deploy(field)]
+
+    def reuse(self, field):
+        self.project.add(f"{field}_again", f"ALTER TABLE item ADD {field} integer")
+        self.project.upgrade()
+
+    def skip(self, field):
+        """Try the following release, which uses the name again, and go back as the refusal says."""
+        project, skipped = self.project, self.project.head
+        with pytest.raises(CommandError) as refusal:
+            self.reuse(field)
+        project.path(project.head).unlink()
+        if isinstance(refusal.value, ConfigError):
+            raise refusal.value
+        project.head = re.search(r"deploy the release that added (\w+)", str(refusal.value))[1]
+        assert project.head == skipped
+        self.write(self.old)
 
     def bake(self, new, way_back):
         self.write(self.old, new)
@@ -183,13 +217,13 @@ def outcomes_of(seed, project):
             return walk(sql, doing, handle, lambda _: history.update(history.old), 4)
 
         patch.setattr(batches, "walk", write_in_the_pauses)
-        return [history.deploy(field) for field in history.kinds]
+        return [outcome for field in history.kinds for outcome in history.deploy(field)]
 
 
 @pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 @pytest.mark.parametrize(
     "seeds",
-    [range(3), pytest.param(range(3, 100), marks=pytest.mark.trial)],
+    [range(2), pytest.param(range(2, 100), marks=pytest.mark.trial)],
     ids=lambda seeds: f"from {seeds.start}",
 )
 def test_every_accepted_write_is_found_in_the_end(dialect, seeds, request, tmp_path):
@@ -206,4 +240,4 @@ def test_every_accepted_write_is_found_in_the_end(dialect, seeds, request, tmp_p
     print(dialect, dict(outcomes), f"{len(failures)} failed")
     if failures:
         raise ExceptionGroup("histories have harmed a release", failures)
-    assert outcomes.keys() >= {"dropped", "refused"}
+    assert outcomes.keys() >= {"dropped", "refused", "followed", "caught up"}

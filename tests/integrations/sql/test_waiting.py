@@ -58,6 +58,13 @@ def test_a_column_that_the_deploy_copies_is_not_left_to_the_old_release(project,
     assert project.columns() == {"fax"}
 
 
+def test_every_revision_that_may_copy_is_named(project):
+    project.begin()
+    project.add("early", "UPDATE account SET fax = euros")
+    with pytest.raises(CommandError, match=r"cents copies account\.euros and revision early"):
+        project.change("UPDATE account SET fax = '' WHERE euros < 0", REMOVE)
+
+
 def test_a_copy_is_found_if_its_table_is_declared_at_the_top(project):
     project.begin()
     project.add("copy", "op.execute(t.update().values(fax=t.c.euros))", expand="cents")
