@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import Any, TypeVar
 
 from django.apps import apps
-from django.db import connections, transaction
+from django.db import Error, connections, transaction
 
 from peerupgrade.adapters.threads import in_thread
 from peerupgrade.base.boundary import boundary
 
 _T = TypeVar("_T")
+_TRY_LOCK = "SELECT WHERE pg_try_advisory_xact_lock(hashtext(concat('migrate ', current_schema)))"
 
 
 def in_database_thread(function: Callable[..., _T], *args: object) -> asyncio.Future[_T]:
@@ -45,11 +46,12 @@ def _avoid_pools() -> None:
 
 
 @contextmanager
-def migration_lock(connection: Any) -> Iterator[bool]:
-    """Lock the first row of Django's table of migrations, and yield whether that has succeeded.
+def migration_lock(connection: Any, *, locks_row: bool = True) -> Iterator[bool]:
+    """Try to keep other processes from migrating, and yield whether that has succeeded.
 
-    Unlike an advisory lock, this works behind PgBouncer. It takes a second connection, because a
-    migration that is not atomic must run outside of any transaction.
+    All releases lock the first row of Django's table of migrations. PostgreSQL also gets an
+    advisory lock, which needs no table. Both belong to a transaction, so they work behind
+    PgBouncer. That takes a second connection, because not every migration is atomic.
     """
     first = "id = (SELECT MIN(id) FROM django_migrations)"
     if connection.vendor == "sqlite":  # it has only one writer, so the migration's own must do
@@ -58,16 +60,23 @@ def migration_lock(connection: Any) -> Iterator[bool]:
             yield True
         return
     with closing(connection.copy()) as holder:
+        holder.settings_dict["OPTIONS"].pop("pool", None)  # it may have only one connection
         holder.set_autocommit(False)
+        is_held = True
         if holder.vendor == "postgresql":
             # A lasting snapshot would keep a concurrent index waiting for this transaction.
             _execute(holder, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
-            _execute(holder, "SET LOCAL idle_in_transaction_session_timeout = 0")
+            if is_held := _execute(holder, _TRY_LOCK) > 0:
+                # If a pooler has no other session for the migration, this one is given up.
+                _execute(holder, "SET LOCAL idle_in_transaction_session_timeout = '5s'")
+                _execute(connection, "SELECT 1")
+                _execute(holder, "SET LOCAL idle_in_transaction_session_timeout = 0")
         select = f"SELECT id FROM django_migrations WHERE {first} FOR UPDATE SKIP LOCKED"  # noqa: S608
         try:
-            yield _execute(holder, select) > 0
+            yield is_held and (not locks_row or _execute(holder, select) > 0)
         finally:
-            holder.rollback()
+            with suppress(Error):
+                holder.rollback()
 
 
 def limit_waits(connection: Any, stack: ExitStack, action: str, *about: Any) -> None:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
 from importlib import import_module
 from typing import Any
 
 from django.apps import apps
 from django.core.management import CommandError, find_commands, get_commands
 from django.core.management.commands import migrate as django_migrate
-from django.db import connections
+from django.db import Error, connections
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.models.signals import pre_migrate
 from syzygy import Stage
@@ -27,6 +27,8 @@ from peerupgrade.integrations.django.history import History
 from peerupgrade.integrations.django.obstacles import deploy_warnings
 from peerupgrade.integrations.django.postponed import ROW_PREFIX
 
+_locked: set[object] = set()  # a command that another one calls must not wait for these databases
+
 
 class _Migrate(django_migrate.Command):
     """The part that django-syzygy calls in one process, once `--quorum` is reached."""
@@ -40,7 +42,8 @@ class _Migrate(django_migrate.Command):
             )
         is_reading = options["plan"] or options["check_unapplied"]
         may_delete_lock = options["prune"] or options["migration_name"] == "zero"
-        needs_lock = _waiting_rows(connection) and not (is_reading or may_delete_lock)
+        locks_row = bool(_waiting_rows(connection)) and not may_delete_lock
+        needs_lock = (locks_row or connection.vendor == "postgresql") and not is_reading
         original = django_migrate.MigrationExecutor  # Django offers no other way to replace it
         executors = []
 
@@ -59,7 +62,7 @@ class _Migrate(django_migrate.Command):
         django_migrate.MigrationExecutor = executor
         pre_migrate.connect(check_executor)
         try:
-            with self._alone(connection) if needs_lock else nullcontext():
+            with self._alone(connection, locks_row=locks_row) if needs_lock else nullcontext():
                 super().handle(*args, **options)
         finally:
             django_migrate.MigrationExecutor = original
@@ -71,15 +74,26 @@ class _Migrate(django_migrate.Command):
         self.stdout.write(escape_control_characters(line), self.style.WARNING)
 
     @contextmanager
-    def _alone(self, connection: Any) -> Iterator[None]:
-        """Keep the members of the cluster from running the waiting operations meanwhile."""
-        while True:
-            with migration_lock(connection) as is_held:
+    def _alone(self, connection: Any, *, locks_row: bool) -> Iterator[None]:
+        """Keep other commands and the members of the cluster from migrating meanwhile."""
+        database = tuple(connection.settings_dict[key] for key in ("HOST", "PORT", "NAME"))
+        while database not in _locked:
+            with ExitStack() as stack:
+                try:
+                    is_held = stack.enter_context(migration_lock(connection, locks_row=locks_row))
+                except Error:
+                    if locks_row:
+                        raise
+                    self._warn("No second connection can hold a lock, so run only one `migrate`.")
+                    break
                 if is_held:
+                    _locked.add(database)
+                    stack.callback(_locked.remove, database)
                     yield
                     return
             self.stdout.write("Waiting for another process that is migrating.")
             time.sleep(2)
+        yield
 
     def _list_waiting(self, connection: Any) -> None:
         if not (rows := _waiting_rows(connection)):
