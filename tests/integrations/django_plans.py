@@ -46,6 +46,8 @@ def reference(model):
         (models.PositiveBigIntegerField(), models.PositiveIntegerField()),
         (models.IntegerField(), models.PositiveIntegerField()),
         (decimal(5, 2), decimal(5, 3)),
+        (decimal("5", "2"), decimal(5, 3)),
+        (models.CharField(max_length="30"), models.CharField(max_length=8)),
     ],
 )
 def test_only_a_narrowed_column_gets_a_warning(wide, narrow):

@@ -1,19 +1,24 @@
 """Generated histories in which both releases write, and every accepted value must be found again.
 
-A fact is something that users know about an item, whichever column holds it at the moment. The
+A fact is something that users know about an item, whichever column holds it at the moment. An
+operator skips some releases, and follows the ways on that a refusal prints. The
 variable SEEDS chooses the histories. `test_django.py` runs them in a process of their own.
 """
 
 import os
 import random
+import re
 import uuid
-from itertools import count, pairwise
+from contextlib import suppress
+from itertools import count
+from textwrap import dedent
 
 import django
 import pytest
 from django.core.management import CommandError
 from django.db import DatabaseError, connection, models
 from django.db import migrations as m
+from django.test import override_settings
 from syzygy import Stage
 
 from tests.support import django_deploys as deploys
@@ -21,6 +26,7 @@ from tests.support.django_deploys import ID, sql, then
 
 django.setup()
 
+NOTHING = m.RunPython(m.RunPython.noop)
 GUARDS = [
     "CREATE UNIQUE INDEX guard_{0} ON club_item ({0}) WHERE {0} >= 0",
     "CREATE UNIQUE INDEX guard_{0} ON club_item (coalesce({0}, 0))",
@@ -40,15 +46,20 @@ def _clean():
 class Release:
     """It writes each fact to all its columns, and reads the first of them."""
 
-    def __init__(self, author, *, may_be_refused=False, must_finish=False):
+    def __init__(self, author, *, may_break=False):
         self.migrations, self.facts = author.migrations, dict(author.facts)
         self.tokens, self.has_view = list(author.tokens), author.has_view
-        self.may_be_refused, self.must_finish = may_be_refused, must_finish
+        self.may_break = may_break
         self.items = deploys.state_of(self.migrations).apps.get_model("club.Item").objects
 
 
 def number():
     return models.IntegerField(default=0, db_index=True)
+
+
+def count_fields(apps, _):
+    """This copies nothing, but a search for names cannot know that."""
+    return len(apps.get_model("club.Item")._meta.fields)
 
 
 class Author:
@@ -58,6 +69,7 @@ class Author:
         self.random, self.tokens, self.has_view = random.Random(seed), [], False
         self.names = (f"f{first}{second}" for first in "qx" for second in "abcdefghijklm")
         self.facts = {name: [name] for _, name in zip(range(7), self.names, strict=False)}
+        self.copies = set()
         self.guarded = self.random.sample(list(self.facts), 4)
         guards = GUARDS if connection.vendor == "postgresql" else GUARDS[:2]
         self.migrations = then(
@@ -78,6 +90,7 @@ class Author:
                 setattr(item, new, getattr(item, old))
                 item.save()
 
+        self.copies.add((f"club.m{len(self.migrations)}", old))
         by_sql = m.RunSQL(f"UPDATE club_item SET {new} = {old}")
         return self.random.choice([m.RunPython(at_once), m.RunPython(one_by_one), by_sql])
 
@@ -89,29 +102,38 @@ class Author:
             self.has_view = True
         self.write(*operations)
 
+    def perhaps_write_harmless_code(self):
+        if self.random.random() < 0.6:
+            self.write(m.RunPython(count_fields))
+
     def remove(self, fact, old):
         del self.facts[fact]
+        self.perhaps_write_harmless_code()
         self.drop(old)
-        yield Release(self, may_be_refused=old in self.guarded)
+        yield Release(self)
 
     def move_at_once(self, fact, old):
         self.facts[fact] = [new := next(self.names)]
         self.write(m.AddField("item", new, number()))
+        self.perhaps_write_harmless_code()
         for stage in self.random.choice([[None], [Stage.POST_DEPLOY], [None, Stage.POST_DEPLOY]]):
             self.write(self.copy(old, new), stage=stage)
         self.drop(old)
-        yield Release(self, may_be_refused=True)
+        yield Release(self, may_break=True)
 
     def move_as_the_guide_says(self, fact, old):
         self.facts[fact] = [old, new := next(self.names)]
         self.write(m.AddField("item", new, number()))
         self.write(self.copy(old, new), stage=Stage.POST_DEPLOY)
-        yield Release(self, must_finish=True)
+        yield Release(self)
         self.facts[fact] = [new, old]
+        self.write(NOTHING)
+        self.write(NOTHING, stage=Stage.POST_DEPLOY)
         yield Release(self)
         self.facts[fact] = [new]
+        self.write(NOTHING)
         self.drop(old)
-        yield Release(self, may_be_refused=old in self.guarded)
+        yield Release(self)
 
     def add_token(self, *_):
         name = next(self.names)
@@ -134,6 +156,7 @@ class Users:
 
     def __init__(self, seed):
         self.random, self.numbers, self.accepted = random.Random(seed), count(1), {}
+        self.shared_tokens = set()
 
     def write(self, release, *, may_fail=False):
         for key in (None, None, self.random.choice([None, *self.accepted])):
@@ -148,12 +171,17 @@ class Users:
             else:
                 self.accepted[item.pk] = facts
 
+    def save_again(self, release):
+        """Load and save every item, which spreads an outdated value to the fact's other column."""
+        for read, *others in release.facts.values():
+            release.items.update(**dict.fromkeys(others, models.F(read)))
+
     def check(self, release):
         rows = {row["id"]: row for row in release.items.values()}
         for fact, (column, *_) in release.facts.items():
             found = {key: row[column] for key, row in rows.items()}
             assert found == {key: facts[fact] for key, facts in self.accepted.items()}
-        for name in release.tokens:
+        for name in set(release.tokens) - self.shared_tokens:
             tokens = [row[name] for row in rows.values() if row[name]]
             assert len(set(tokens)) == len(tokens)
         if release.has_view:
@@ -171,19 +199,86 @@ def attended(step, release):
     return step(release.migrations)
 
 
-@pytest.mark.parametrize("seed", range(*map(int, os.environ.get("SEEDS", "0-2").split("-"))))
-def test_every_accepted_write_is_found_in_the_end(seed):
-    history, users = list(Author(seed).history()), Users(seed)
-    deploys.deploy(history[0].migrations)
-    for old, new in pairwise(history):
-        users.write(old)
-        refusal = attended(deploys.deploy, new)
-        assert new.may_be_refused or not refusal, refusal
-        for release in (old, new, old, new):
-            users.write(release, may_fail=release is old and bool(refusal))
+class Operator:
+    """Knows which migrations really copy, and otherwise only what a refusal says."""
+
+    def __init__(self, seed, is_patient):
+        author, self.users, self.is_patient = Author(seed), Users(seed), is_patient
+        self.history, self.copies = list(author.history()), author.copies
+        self.running, self.settings = self.history[0], {}
+
+    def refusal_of(self, release):
+        try:
+            with override_settings(**self.settings):
+                attended(lambda one: deploys.migrate(one, "--pre-deploy"), release)
+        except CommandError as error:
+            return str(error)
+        return ""
+
+    def paste(self, refusal, name):
+        block = re.search(rf"(?ms)^  {name} = .*?^  [\]}}]", refusal)[0]
+        exec(dedent(block), {"Stage": Stage}, self.settings)
+
+    def follow(self, refusal, new):
+        """Take a way on, and return its name. The patient operator keeps the old release well."""
+        named = set(re.findall(r"code in (\S+) may copy the column club_item\.(\w+)", refusal))
+        applied, doubted = set(map(".".join, deploys.recorded())), {one[1] for one in named}
+        assert named >= {one for one in self.copies if one[1] in doubted and one[0] not in applied}
+        following = self.history[self.history.index(self.running) + 1]
+        rule = re.search(r"Drop the (\w+) (\w+)", refusal)
+        if rule and (self.is_patient or "Nothing was changed" not in refusal):
+            drop = "DROP INDEX" if rule[1] == "index" else "ALTER TABLE club_item DROP CONSTRAINT"
+            sql(f"{drop} {rule[2]}")
+            return "drop the rule"
+        if self.is_patient:
+            if "Deploy again once that has run" in refusal:
+                attended(deploys.finish, self.running)
+                return "wait"
+            if "MIGRATION_DOES_NOT_COPY" in refusal and named.isdisjoint(self.copies):
+                self.paste(refusal, "MIGRATION_DOES_NOT_COPY")
+                return "answer"
+            if following is not new:
+                self.deploy(following)
+                return "skip nothing"
+            assert new.may_break, refusal
+        # Like plain `migrate`, this gives one token to all rows if it adds and requires the field.
+        self.users.shared_tokens |= set(re.findall(r"club_item\.(\w+) has no default", refusal))
+        if "MIGRATION_STAGES_OVERRIDE" in refusal:
+            self.paste(refusal, "MIGRATION_STAGES_OVERRIDE")
+            # Even without a stop, a write must fail if its column is dropped right after its copy.
+            must_stop = "Stop the old release first" in refusal and "It needs" in refusal
+            return "stop" if must_stop else "accept errors"
+        assert "stop the old release, and run plain `migrate`" in refusal
+        attended(deploys.migrate, new)
+        return "stop"
+
+    def deploy(self, new):
+        users, ways = self.users, []
+        users.write(self.running)
+        while refusal := self.refusal_of(new):
+            assert len(ways) < 15, f"the advice never ends: {refusal}"
+            users.write(self.running)
+            ways.append(self.follow(refusal, new))
+            print(f"followed: {ways[-1]}")
+        for release in [new] if "stop" in ways else [self.running, new] * 2:
+            may_fail = release is not new and "accept errors" in ways
+            users.write(release, may_fail=may_fail)
+            with suppress(DatabaseError if may_fail else ()):
+                users.save_again(release)
         users.check(new)
-        if new.must_finish or new is history[-1] or users.random.random() < 0.6:
+        self.running = new
+
+
+@pytest.mark.parametrize("is_patient", [True, False])
+@pytest.mark.parametrize("seed", range(*map(int, os.environ.get("SEEDS", "0-2").split("-"))))
+def test_every_accepted_write_is_found_in_the_end(seed, is_patient):
+    operator, chance = Operator(seed, is_patient), random.Random(seed).random
+    first, *between, last = operator.history
+    deploys.deploy(first.migrations)
+    for new in [*(one for one in between if chance() < 0.7), last]:
+        operator.deploy(new)
+        if new is last or chance() < 0.6:
             attended(deploys.finish, new)
-            users.write(new)
-            users.check(new)
-    assert deploys.recorded() == set(history[-1].migrations)
+            operator.users.write(new)
+            operator.users.check(new)
+    assert deploys.recorded() == set(last.migrations)

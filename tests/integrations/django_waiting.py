@@ -2,12 +2,14 @@
 
 import re
 import shlex
+import sys
 import uuid
 from functools import partial
 from unittest import mock
 
 import django
 import pytest
+from django.conf import settings
 from django.core.checks import run_checks
 from django.core.management import CommandError
 from django.db import connection, models
@@ -25,6 +27,7 @@ from tests.integrations.django_operations import (
     LATE,
     NO_DEFAULT,
     NO_FAX,
+    NOTHING,
     REQUIRED,
     add,
     items,
@@ -60,6 +63,38 @@ def read_fax(item):
     return item.fax
 
 
+THIS_MODULE, COLUMN = sys.modules[__name__], "fax"
+
+
+class Column(models.TextChoices):
+    OLD = "fax"
+
+
+class Helper:
+    LIMIT = 5
+
+    def __init__(self, apps):
+        self.values = [one.fax for one in apps.get_model("club.Item").objects.all()]
+
+
+def import_constants(rows, _):
+    from tests.integrations.django_waiting import COLUMN, Column
+
+    return rows.filter(name=COLUMN, kind=Column.OLD)
+
+
+def import_helper(apps, _):
+    from tests.integrations.django_waiting import Helper
+
+    Helper(apps)
+
+
+def import_helpers(apps, _):
+    import club.helpers
+
+    club.helpers.move(apps)
+
+
 @pytest.mark.parametrize(
     ("code", "field", "may_read"),
     [
@@ -76,6 +111,16 @@ def read_fax(item):
         (lambda apps, _: apps.get_model("club.Item"), "", True),
         (lambda apps, _: apps.get_model("club.Tag").objects.create(n=uuid.uuid4()), "", False),
         (m.RunPython.noop, "fax", False),
+        (lambda rows, _: rows.update(a=Column.OLD, b=list(Column), c=Helper.LIMIT), "size", False),
+        (lambda rows, _: rows.update(a=THIS_MODULE.COLUMN, b=settings.OLD_COLUMN), "size", False),
+        (import_constants, "size", False),
+        (import_constants, "fax", True),
+        (lambda rows, _: rows.update(a=F(Column.OLD)), "fax", True),
+        (lambda rows, _: rows.update(a=F(settings.OLD_COLUMN)), "fax", True),
+        (lambda apps, _: Helper(apps), "fax", True),
+        (lambda apps, _: THIS_MODULE.Helper(apps), "fax", True),
+        (import_helper, "fax", True),
+        (import_helpers, "fax", True),
         ([('UPDATE club_item SET new = "fax" || %s', ["a"])], "fax", True),
         ("INSERT INTO archive SELECT * FROM club_item", "fax", True),
         ("SELECT move_everything()", "fax", True),
@@ -83,6 +128,7 @@ def read_fax(item):
         ("DROP INDEX by_fax; ALTER TABLE club_item DROP CONSTRAINT has_fax", "fax", False),
     ],
 )
+@override_settings(OLD_COLUMN="fax")
 def test_which_code_may_copy(code, field, may_read):
     model = deploys.state_of(FIRST).models["club", "item"]
     operation = m.RunPython(code) if callable(code) else m.RunSQL(code)
@@ -113,6 +159,70 @@ def test_a_removal_does_not_overtake_the_copy_of_an_earlier_deploy():
     both = running(then(then(running(), NEW), COPY, stage=LATE))
     with pytest.raises(CommandError, match="Deploy again once that has run"):
         deploys.migrate(then(both, NO_FAX), "--pre-deploy")
+
+
+def test_a_method_of_the_model_may_copy():
+    model = ModelState("club", "Item", [("fax", models.TextField())], bases=(Helper, models.Model))
+    code = Code(m.RunPython(lambda apps, _: apps.get_model("club.Item").move()))
+    assert code.may_read(model, "fax", follows_app=True)
+
+
+def test_an_answer_covers_one_migration_and_one_column():
+    release = then(then(running(), m.RunPython(import_helper)), NEW, COPY, NO_FAX)
+    answers = ["club.m1: club_item.fax", "club.m2: club_item.size"]
+    with override_settings(MIGRATION_DOES_NOT_COPY=answers):
+        refusal = deploys.deploy(release)
+    assert re.findall(r"The code in (\S+)", refusal) == ["club.m2"]
+    assert all(repr(one) in refusal for one in answers)
+
+
+@pytest.mark.parametrize(("old", "new"), [(0, 2), (0, 3), (1, 3)])
+def test_no_release_that_moves_data_can_be_skipped(old, new):
+    releases = [running(), then(then(FIRST, NEW), COPY, stage=LATE)]
+    releases.append(then(then(releases[1], NOTHING), NOTHING, stage=LATE))
+    releases.append(then(releases[2], NOTHING, NO_FAX))
+    deploys.finish(running(releases[old]))
+    with pytest.raises(CommandError, match="Deploy the release that added") as refusal:
+        deploys.migrate(releases[new], "--pre-deploy")
+    assert "Stage." not in str(refusal.value)
+    for release in releases[old + 1 :]:
+        assert "Stage." not in deploys.migrate(release, "--pre-deploy")
+        deploys.finish(release)
+
+
+@pytest.mark.parametrize("name", ["old", "new"])
+@pytest.mark.parametrize(
+    "change", [lambda name: m.AlterModelTable(name, "other"), lambda n: m.RenameField(n, "a", "b")]
+)
+def test_a_table_is_protected_while_two_models_have_it(name, change):
+    def create(model):
+        return m.CreateModel(model, [ID, ("a", models.TextField())], {"db_table": "shared"})
+
+    both = then(running(then({}, create("Old"))), m.SeparateDatabaseAndState([], [create("New")]))
+    with pytest.raises(CommandError, match=r"still uses the \w+ shared"):
+        deploys.migrate(then(both, change(name)), "--pre-deploy")
+
+
+@pytest.mark.parametrize("keeps_replaces", [True, False])
+def test_a_removal_whose_file_was_deleted_is_reported(keeps_replaces):
+    removal = running(then(running(), NO_FAX))
+    with deploys.installed(FIRST):
+        assert not pending.read_pending("default")
+    operations = [one for migration in removal.values() for one in migration.operations]
+    squash = partial(then, removal, *operations, dependencies=[])
+    deploys.deploy(complete := squash(replaces=list(removal)))
+    alone = dict([squash(replaces=list(removal) * keeps_replaces).popitem()])
+    assert "RemoveField item fax" in obstacle(alone)
+    deploys.finish(complete)
+    assert "club_item.fax" not in deploys.schema()
+
+
+def test_a_kept_default_leaves_a_column_that_becomes_unique():
+    old = running(then(running(), add(models.IntegerField(default=7, null=True))))
+    unique = m.AlterField("item", "new", models.IntegerField(default=7, null=True, unique=True))
+    deploys.deploy(then(then(old, update(new=None)), unique))
+    deploys.Program(FIRST).insert()
+    assert not items(old).filter(new=7)
 
 
 def check(condition):

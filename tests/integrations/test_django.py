@@ -1,13 +1,19 @@
 """The Django project in `tests/examples/club`, and its way through three changes under load."""
 
 import asyncio
+import re
 import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import psycopg
 import pytest
 
+import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from tests.support.deploys import edit, python, under_load, why_says
 from tests.support.guide import programs
@@ -46,6 +52,65 @@ def test_the_guide_makes_any_command_a_member(tmp_path, sqlite):
     (home / "member.py").write_text(programs()["member"])
     command = ("shell", "-c", "from cluster import node; assert node.is_running")
     python(home, "member.py", *command, PEERUPGRADE_STANDALONE="true")
+
+
+# The first command stays in its migration until another one has come as far as it can.
+MEETING = """
+import pathlib, time
+from django.db import migrations
+
+def meet(*_):
+    pathlib.Path(f"inside-{time.time_ns()}").touch()
+    while len(list(pathlib.Path().glob("inside-*"))) < 2 and "Waiting" not in open("log").read():
+        time.sleep(0.02)
+
+class Migration(migrations.Migration):
+    run_before = [("club", "0001_initial")]
+    operations = [migrations.RunPython(meet)]
+"""
+NESTED = """
+from django.core.management import call_command
+from django.db.models.signals import post_migrate
+
+def again(**_):
+    post_migrate.disconnect(again)
+    call_command("migrate")
+
+post_migrate.connect(again)
+call_command("migrate")
+"""
+
+
+def test_commands_wait_for_each_other_but_not_for_themselves(tmp_path, postgresql):
+    home = shutil.copytree(EXAMPLE, tmp_path / "club")
+    (home / "club/migrations/meeting.py").write_text(MEETING)
+    command = [sys.executable, "-u", *MIGRATE.split()]
+    with (home / "log").open("a") as log, ThreadPoolExecutor(3) as pool:
+        run = partial(subprocess.call, cwd=home, stdout=log, timeout=WAIT_S)
+        assert list(pool.map(run, [command] * 3)) == [0, 0, 0]
+        assert len(list(home.glob("inside-*"))) == 1
+        assert run([sys.executable, "manage.py", "shell", "-c", NESTED]) == 0
+
+
+@pytest.mark.trial
+def test_the_deploy_of_the_guide_gives_way_to_a_long_reader(tmp_path, postgresql):
+    home = shutil.copytree(EXAMPLE, tmp_path / "club")
+    page = (Path(peerupgrade.__file__).parent / "guide/django.md").read_text()
+    options = re.search(f'PGOPTIONS="(.*)" python {MIGRATE}', page)[1]
+    deploy = partial(python, home, *MIGRATE.split(), PGOPTIONS=options, PGUSER="owner")
+    with psycopg.connect() as reader:
+        # This role cannot open the second connection for the lock, and must be able to do without.
+        reader.execute("CREATE ROLE owner LOGIN CONNECTION LIMIT 1")
+        reader.execute("GRANT ALL ON SCHEMA public TO owner")
+        reader.commit()
+        deploy()
+        reader.execute("ALTER ROLE owner CONNECTION LIMIT -1")
+        reader.commit()
+        edit(home / "club/models.py", 'fax = models.TextField(default="")')
+        python(home, "manage.py", "makemigrations", PEERUPGRADE_STANDALONE="true")
+        reader.execute("SELECT * FROM club_player")
+        assert "lock timeout" in deploy(succeeds=False)
+    assert "Postponed" in deploy()
 
 
 def run_in_example(tmp_path, *modules, is_in_memory=False, **variables):

@@ -11,18 +11,22 @@ from __future__ import annotations
 import dis
 import re
 import sys
+from enum import Enum, EnumType
 from functools import partial
 from itertools import pairwise
+from numbers import Number
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from django.conf import settings
 from django.db import migrations
 
 from peerupgrade.integrations.django.operations import flattened, is_opaque, targets
 from peerupgrade.integrations.django.schema import place_of, table_of
 
 _WORD = re.compile(r"[^\W\d_]+")
-_HARMLESS_MODULE = re.compile(r"django\.(db|utils|contrib\.postgres|core\.exceptions)\b|syzygy\b")
+_HARMLESS = re.compile(r"django\.(conf|db|utils|contrib\.postgres|core\.exceptions)\b|syzygy\b")
+_COLLECTIONS = (list, tuple, set, frozenset, dict)
 _NAMELESS_PYTHON = re.compile(
     r"_meta|__dict__|__import__|vars|dir|globals|eval|exec|open|read_text|import_\w+|environ"
     r"|getattr|getenv|pickle|subprocess|introspection|callproc"
@@ -97,13 +101,8 @@ class Code:
         if any(value is one for one in self._seen):
             return
         if isinstance(value, str):
-            for statement in value.lower().split(";"):
-                if _MOVES_NO_DATA.match(statement):
-                    self._drops += statement
-                else:
-                    self._words.update(_WORD.findall(statement))
-                    self._is_obscure |= bool(_NAMELESS_SQL.search(statement))
-        elif isinstance(value, list | tuple | set | frozenset | dict):
+            self._search_text(value)
+        elif isinstance(value, _COLLECTIONS):
             for item in value.items() if isinstance(value, dict) else value:
                 self._search(item)
         elif isinstance(value, partial):
@@ -113,6 +112,10 @@ class Code:
             cells = [cell.cell_contents for cell in value.__closure__ or ()]
             self._search([cells, value.__defaults__, value.__kwdefaults__])
             self._search_code(value.__code__, value.__globals__)
+        elif isinstance(value, Enum | EnumType):
+            self._seen.append(value)
+            self._search([value.value, type(value)] if isinstance(value, Enum) else [*value])
+            self._search([one for name, one in vars(value).items() if not name.startswith("_")])
         elif isinstance(value, ModuleType):
             self._use(value.__name__)
         else:
@@ -120,8 +123,17 @@ class Code:
             if not callable(value) and not self._is_obscure:
                 self._search(repr(value))  # such as F("price")
 
+    def _search_text(self, text: str) -> None:
+        for statement in text.lower().split(";"):
+            if _MOVES_NO_DATA.match(statement):
+                self._drops += statement
+            else:
+                self._words.update(_WORD.findall(statement))
+                self._is_obscure |= bool(_NAMELESS_SQL.search(statement))
+
     def _search_code(self, code: CodeType, variables: dict[str, Any]) -> None:
         self._search(code.co_names)
+        self._search([getattr(settings, name, None) for name in code.co_names if name.isupper()])
         self._is_obscure |= any(map(_NAMELESS_PYTHON.fullmatch, code.co_names))
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
@@ -130,18 +142,28 @@ class Code:
                 self._search(constant)
         for step, following in pairwise(dis.get_instructions(code)):
             if step.opname == "IMPORT_NAME":
-                self._use(step.argval)
+                module = sys.modules.get(step.argval) or ModuleType(step.argval)
+                self._search(None if following.opname == "IMPORT_FROM" else module)
+            elif step.opname == "IMPORT_FROM":
+                self._search(_constant_or_whole(module, step.argval))
             elif step.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
-                self._search(variables.get(step.argval))
+                attribute = following.argval if following.opname == "LOAD_ATTR" else ""
+                self._search(_constant_or_whole(variables.get(step.argval), attribute))
             elif step.opcode in dis.hasname and step.argval in ("values", "values_list"):
                 # Without the names of fields, these methods return all of them.
                 is_named = following.opname == "LOAD_CONST" and isinstance(following.argval, str)
                 self._is_obscure |= not is_named
 
 
+def _constant_or_whole(owner: Any, name: str) -> Any:
+    """Return the attribute of a module or a class if it is a constant, and otherwise its owner."""
+    value = vars(owner).get(name) if isinstance(owner, ModuleType | type) else None
+    return value if isinstance(value, (str, Number, EnumType, *_COLLECTIONS)) else owner
+
+
 def _is_harmless(module: str) -> bool:
     package = module.partition(".")[0]
-    return package in sys.stdlib_module_names or bool(_HARMLESS_MODULE.match(module))
+    return package in sys.stdlib_module_names or bool(_HARMLESS.match(module))
 
 
 def _has_methods(model: Any) -> bool:

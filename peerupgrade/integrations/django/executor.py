@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import groupby
 from typing import Any
 
@@ -11,6 +11,7 @@ from django.db.migrations.executor import MigrationExecutor
 
 from peerupgrade.integrations.django.defaults import keeping_defaults
 from peerupgrade.integrations.django.history import History
+from peerupgrade.integrations.django.operations import REMOVALS, denied_copies, is_noop, is_opaque
 from peerupgrade.integrations.django.orphans import clear_orphans
 from peerupgrade.integrations.django.planning import Deploy, PlannedHazard, plan_deploy
 from peerupgrade.integrations.django.postponed import ROW_PREFIX, Postponed
@@ -49,7 +50,7 @@ class Executor(MigrationExecutor):
             )
         self._deploy = plan_deploy(self.loader, [migration for migration, _ in plan])
         if refused := [one for one in self._deploy.findings if one.is_refused]:
-            raise CommandError(_refusal(refused, self._deploy.erased))
+            raise CommandError("\n".join(_refusal(refused, self._deploy.hastened)))
         for line in dict.fromkeys(map(str, self._deploy.findings)):
             self._warn(line)
         return plan
@@ -100,21 +101,26 @@ class Executor(MigrationExecutor):
         self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names]).delete()
 
 
-def _refusal(findings: list[PlannedHazard], erased: list[Postponed]) -> str:
-    names = dict.fromkeys(str(one.migration) for one in findings)
-    lines = []
+def _refusal(findings: list[PlannedHazard], hastened: list[Postponed]) -> Iterator[str]:
+    yield "These operations would break the release that is running. Nothing was changed."
     for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):
-        lines += [*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}"]
-    return "\n".join(
-        [
-            "These operations would break the release that is running. Nothing was changed.",
-            *lines,
-            "To run them as plain `migrate` would, and accept errors in the old release,",
-            "add this to your settings:",
-            "  from syzygy import Stage",
-            "  MIGRATION_STAGES_OVERRIDE = {",
-            *(f'      "{name}": Stage.PRE_DEPLOY,' for name in names),
-            "  }",
-            *(f"That runs {one} at once, which erases its data." for one in erased),
-        ]
-    )
+        yield from (*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}")
+    if any(is_noop(one.operation) for one in findings):
+        # A setting would also let every other installation skip the release.
+        yield "Or stop the old release, and run plain `migrate`."
+        return
+    if denials := {one.hazard.denial for one in findings} - {""}:
+        yield "Does that code copy the data? Read each migration that is named above. If none does,"
+        yield "say so in your settings. The drop is then postponed, as for any other removal:"
+        yield "  MIGRATION_DOES_NOT_COPY = ["
+        yield from (f"      {one!r}," for one in sorted({*denied_copies(), *denials}))
+        yield "  ]"
+    yield "To run the operations as plain `migrate` would, and accept errors in the old release,"
+    yield "add this to your settings:\n  from syzygy import Stage\n  MIGRATION_STAGES_OVERRIDE = {"
+    yield from dict.fromkeys(f'      "{one.migration}": Stage.PRE_DEPLOY,' for one in findings)
+    yield "  }"
+    for one in hastened:
+        if isinstance(one.operation, REMOVALS):
+            yield f"That runs {one} at once, which erases its data."
+    if denials or any(is_opaque(one.operation) for one in hastened):
+        yield "Stop the old release first in that case, or a data migration misses its last writes."

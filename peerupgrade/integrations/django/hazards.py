@@ -28,12 +28,14 @@ class Hazard:
         remedy: A sentence that says how to avoid it; "" if only some values are affected.
         lost: The table or column that disappears, if that is the harm.
         unfilled: The column for which the old release has no value, if that is the harm.
+        denial: The entry of `MIGRATION_DOES_NOT_COPY` with which a user rules the hazard out.
     """
 
     text: str
     remedy: str = ""
     lost: Place | None = None
     unfilled: Place | None = None
+    denial: str = ""
 
 
 @dataclass(slots=True)
@@ -135,8 +137,8 @@ def copied(place: Place, migration: Any) -> Hazard:
     return Hazard(
         f"The code in {migration} may copy {place}. What the old release writes there after the"
         " copy would be lost.",
-        'Follow "Move data" in `peerupgrade guide django`. Only if that code copies none of this'
-        " data is it enough to deploy the removal in a later release.",
+        'If it does, follow "Move data" in `peerupgrade guide django`.',
+        denial=f"{migration}: {'.'.join(filter(None, place))}",
     )
 
 
@@ -192,10 +194,10 @@ def _room(field: Any) -> tuple[float, float, float]:
     if isinstance(field, models.ForeignKey):
         return _room(field.target_field)
     if isinstance(field, models.DecimalField) and field.max_digits:
-        size = 10 ** (field.max_digits - field.decimal_places)
+        size = 10 ** (int(field.max_digits) - int(field.decimal_places))
         return inf, size, size
     low, high = BaseDatabaseOperations.integer_field_ranges.get(
         field.get_internal_type(), (-inf, inf)
     )
     is_limited = field.max_length and not isinstance(field, models.TextField)
-    return field.max_length if is_limited else inf, -low, high
+    return int(field.max_length) if is_limited else inf, -low, high

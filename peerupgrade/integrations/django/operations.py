@@ -47,6 +47,11 @@ def accepts_errors(migration: Any, operation: Any) -> bool:
     return BEFORE in (stage_of(migration), own_stage(operation), _name(override))
 
 
+def denied_copies() -> list[str]:
+    """Return the user's answers to the question whether a migration copies a column or a table."""
+    return list(getattr(settings, "MIGRATION_DOES_NOT_COPY", ()))
+
+
 def own_stage(operation: Any) -> str:
     """Return the name of the stage that django-syzygy has written into an operation; or ""."""
     return _name(getattr(operation, "stage", None))
@@ -71,6 +76,11 @@ def is_opaque(operation: Any) -> bool:
     if isinstance(operation, migrations.SeparateDatabaseAndState):
         return any(map(is_opaque, operation.database_operations))
     return not isinstance(operation, FieldOperation | IndexOperation | ModelOperation)
+
+
+def is_noop(operation: Any) -> bool:
+    """Return whether an operation does nothing. "Move data" orders its releases with such ones."""
+    return getattr(operation, "code", None) is migrations.RunPython.noop
 
 
 def flattened(operation: Any) -> Iterator[Any]:

@@ -138,7 +138,23 @@ def _is_left_by_syzygy(migration: Any) -> bool:
 def read_pending(database: str) -> list[Migration]:
     """Return the migrations that the database lacks in part or in whole, each after its needs."""
     history = History(connections[database])
-    return [*_partly_applied(history), *_unapplied(history)]
+    return [*_partly_applied(history), *_unapplied(history), *_abandoned(history)]
+
+
+def _abandoned(history: History) -> Iterator[Migration]:
+    """Yield the waiting work that this release lacks, although it has a later migration."""
+    rows = MigrationRecorder(history.connection).applied_migrations()
+    unknown = history.unknown().intersection(rows) - {one.row for one in history.waiting()}
+    known = [rows[key] for key in history.disk_migrations if key in rows]
+    for row in (rows[key] for key in sorted(unknown) if key[0].startswith(ROW_PREFIX)):
+        app, _, name = row.app.removeprefix(ROW_PREFIX).partition(".")
+        if any(one.app == app and one.pk > row.pk for one in known):
+            reason = (
+                f"this release lacks its operation {row.name.rpartition(' #')[0]}. Restore its"
+                " file; after a squash, restore `replaces` and all files that it lists. If the work"
+                f" is done or unwanted, delete the rows of django_migrations whose app is {row.app}"
+            )
+            yield Migration((app, name), obstacle=Wait(reason, needs_operator=True))
 
 
 def _partly_applied(history: History) -> Iterator[Migration]:

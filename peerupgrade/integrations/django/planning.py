@@ -36,7 +36,9 @@ from peerupgrade.integrations.django.operations import (
     REMOVALS,
     RENAMES,
     accepts_errors,
+    denied_copies,
     flattened,
+    is_noop,
     is_opaque,
     labels,
     overlap,
@@ -48,9 +50,10 @@ from peerupgrade.integrations.django.postponed import Postponed, can_abandon
 from peerupgrade.integrations.django.schema import Place, Schema, place_of, schema_of, table_of
 
 _TABLE_RENAMES = (migrations.RenameModel, migrations.AlterModelTable)
-_UNEXAMINED = Hazard(
-    "Its effect on the old release was not examined. It misses the rows that the old release writes"
-    " afterwards, unless its migration has `stage = Stage.POST_DEPLOY`."
+_UNEXAMINED = "Its effect on the old release was not examined."
+_MISSES_ROWS = (
+    f"{_UNEXAMINED} It misses the rows that the old release writes afterwards, unless its migration"
+    " has `stage = Stage.POST_DEPLOY`."
 )
 
 
@@ -79,13 +82,13 @@ class Deploy:
         findings: The hazards for the old release.
         early: The operations from earlier deploys that have to run first.
         tables: The tables that the old release uses.
-        erased: The removals that run at once if the author accepts the refused operations.
+        hastened: The operations that no longer wait if the author accepts the refused ones.
     """
 
     findings: list[PlannedHazard] = field(default_factory=list)
     early: list[Postponed] = field(default_factory=list)
     tables: set[str] = field(default_factory=set)
-    erased: list[Postponed] = field(default_factory=list)
+    hastened: list[Postponed] = field(default_factory=list)
 
 
 def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
@@ -113,13 +116,13 @@ def plan_deploy(history: History, due: Sequence[Any]) -> Deploy:
         needs + rehearsal.findings,
         [one for one in waiting if one.row in early],
         {place.table for place in rehearsal.old.places},
-        [one for one in rehearsal.hastened if isinstance(one.operation, REMOVALS)],
+        rehearsal.hastened,
     )
 
 
 class _NeedError(Exception):
     def __init__(self, history: History, migration: Any, operation: Any, needed: Postponed) -> None:
-        remedy = f"Deploy {needed.migration} first, and this operation once that has run."
+        remedy = f"Deploy the release that added {needed.migration} first, and let that run."
         if needed.row in history.applied_migrations:
             remedy = "Deploy again once that has run; `peerupgrade why` says what it waits for."
             if isinstance(needed.operation, REMOVALS):
@@ -128,13 +131,14 @@ class _NeedError(Exception):
             remedy = "Use another name, or move this operation to a later release."
             if isinstance(operation, (*REMOVALS, migrations.AlterModelOptions)):
                 remedy = "Move this operation to a later release."
-        if is_opaque(operation):
-            remedy += " Or let this migration wait, too, with `stage = Stage.POST_DEPLOY`."
+        if is_opaque(operation) and not is_noop(operation):
+            remedy += (
+                " If the new release works without it, you can let this migration wait, too, with"
+                " `stage = Stage.POST_DEPLOY`."
+            )
         text = f"It needs {needed}, which should wait until the old release is gone."
-        self.finding, self.needed = (
-            PlannedHazard(migration, operation, Hazard(text, remedy)),
-            needed,
-        )
+        self.finding = PlannedHazard(migration, operation, Hazard(text, remedy))
+        self.needed = needed
 
 
 def _way_back(history: History, removal: Postponed) -> str:
@@ -169,8 +173,8 @@ class _Rehearsal:
         }
         self._code = cache(Code)
 
-    def _schema_of(self, state: Any) -> Schema:
-        return schema_of(state.apps, self._history.connection)
+    def _schema_of(self, state: Any, ignored: Sequence[str] = ()) -> Schema:
+        return schema_of(state.apps, self._history.connection, ignored)
 
     def run(self, migration: Any) -> list[Any]:
         """Rehearse a migration, and return the operations to run in its place."""
@@ -195,36 +199,33 @@ class _Rehearsal:
 
     def _hasten(self, one: Postponed) -> list[Hazard] | None:
         """If an operation cannot wait after all, rehearse it now, and return its hazards."""
-        harm = None
+        harms: list[Hazard] = []
         if one.row not in self._early:
             if not one.is_prepared or one.is_not_null:
                 return None
-            if not (harm := self._lost_writes(one) or self._rejected_writes(one)):
+            if not (harms := self._lost_writes(one) or self._rejected_writes(one)):
                 return None
         hazards = self._step(one.migration, one.operation, None)
-        if harm and not accepts_errors(one.migration, one.operation):
-            return [harm]
+        if harms and not accepts_errors(one.migration, one.operation):
+            return harms
         return [Hazard(hazard.text) for hazard in hazards]
 
-    def _lost_writes(self, removal: Postponed) -> Hazard | None:
+    def _lost_writes(self, removal: Postponed) -> list[Hazard]:
         model, operation = self._state.models[removal.model], removal.operation
         name = operation.name if isinstance(operation, migrations.RemoveField) else ""
         place = place_of(model, name) if name else Place(table_of(model))
         if place not in self.old.places:
-            return None
+            return []
 
         def may_copy(migration: Any, step: Any) -> bool:
-            return is_opaque(step) and self._code(step).may_read(
-                model,
-                name,
-                follows_app=model.app_label in dict(self._history.ancestors(key_of(migration))),
-            )
+            if not is_opaque(step) or copied(place, migration).denial in denied_copies():
+                return False
+            follows_app = model.app_label in dict(self._history.ancestors(key_of(migration)))
+            return self._code(step).may_read(model, name, follows_app=follows_app)
 
         applied = self._history.applied_migrations
-        for migration, step in self._done:
-            if may_copy(migration, step):
-                hazard = copied(place, migration)
-                return Hazard(hazard.text) if key_of(migration) in applied else hazard
+        if found := {one: copied(place, one) for one, step in self._done if may_copy(one, step)}:
+            return [Hazard(one.text) if key_of(by) in applied else one for by, one in found.items()]
         # A late copy would overwrite what the new release has written to the new place alone.
         added = self._schema.places.keys() - self.old.places
         names = [one.column for one in added if Place(one.table) not in added]
@@ -236,11 +237,11 @@ class _Rehearsal:
                 one.row in applied or self._code(one.operation).may_write(names)
             ):
                 raise _NeedError(self._history, removal.migration, operation, one)
-        return None
+        return []
 
-    def _rejected_writes(self, removal: Postponed) -> Hazard | None:
+    def _rejected_writes(self, removal: Postponed) -> list[Hazard]:
         if not (removed := removal.removed_field(self._state)):
-            return None
+            return []
 
         def drops(step: Any, name: str) -> bool:
             is_named = any(getattr(one, "name", "") == name for one in flattened(step))
@@ -254,7 +255,7 @@ class _Rehearsal:
             if any(drops(one.operation, rule.name) for rule in rules):
                 raise _NeedError(self._history, removal.migration, removal.operation, one)
         place = Place(removed.model._meta.db_table, removed.column)
-        return restricted(place, rules) if rules else None
+        return [restricted(place, rules)] if rules else []
 
     def _is_undone(self, finding: PlannedHazard) -> bool:
         """Return whether a hazard is over at the end of its transaction, and so never met."""
@@ -363,7 +364,7 @@ class _Rehearsal:
             if needed:
                 raise _NeedError(self._history, migration, operation, needed)
             if is_opaque(operation) and self._may_touch_old_tables(migration):
-                hazards.append(_UNEXAMINED)
+                hazards.append(Hazard(_UNEXAMINED if is_noop(operation) else _MISSES_ROWS))
         if postponed:
             if postponed.is_not_null and not can_fill(operation.field):
                 hazards.append(Hazard("It has no default, so it will fail while any row has NULL."))
@@ -375,12 +376,15 @@ class _Rehearsal:
         return next((one for one in removals if repr(one.operation.name_lower) in message), None)
 
     def _may_touch_old_tables(self, migration: Any) -> bool:
-        return not self._history.ancestors(key_of(migration)).isdisjoint(
-            self._history.applied_migrations
-        )
+        ancestors = self._history.ancestors(key_of(migration))
+        return not ancestors.isdisjoint(self._history.applied_migrations)
 
     def _advance(self, app: str, operation: Any, postponed: Postponed | None) -> list[Hazard]:
-        before, real = self._schema, None
+        # While a model moves to another app, its twin has the same table, and would hide a change.
+        models, own = self._state.models, {one[:2] for one in subjects(operation, app) if one.part}
+        tables = {table_of(models[key]) for key in own & models.keys()}
+        twins = [".".join(key) for key in models.keys() - own if table_of(models[key]) in tables]
+        before, real = self._schema_of(self._state, twins) if twins else self._schema, None
         if isinstance(operation, migrations.SeparateDatabaseAndState) and not is_opaque(operation):
             real = self._state.clone()
             for inner in operation.database_operations:
@@ -388,17 +392,17 @@ class _Rehearsal:
         self._state = self._state.clone()  # the models of `before` must stay as they are
         (postponed or operation).state_forwards(app, self._state)
         self._schema = self._schema_of(self._state)
-        after = self._schema_of(real) if real else self._schema
+        after = self._schema_of(real or self._state, twins) if real or twins else self._schema
         hazards = list(self.old.hazards(operation, before, after))
         if isinstance(operation, _TABLE_RENAMES):
-            return self._follow_rename(before, hazards)
+            return self._follow_rename(before, after, hazards)
         self.old.places -= {hazard.lost for hazard in hazards}
         return hazards
 
-    def _follow_rename(self, before: Schema, hazards: list[Hazard]) -> list[Hazard]:
+    def _follow_rename(self, before: Schema, after: Schema, hazards: list[Hazard]) -> list[Hazard]:
         """Keep protecting tables under their new names, because they may get the old ones back."""
-        added = self._schema.places.keys() - before.places.keys()
-        absent = self.old.places - self._schema.places.keys()
+        added = after.places.keys() - before.places.keys()
+        absent = self.old.places - after.places.keys()
         incomplete = {place.table for place in absent}
         self._renamed_back |= {place for place in added if place.table not in incomplete}
         if hazards:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -52,11 +52,13 @@ def stored_models(apps: Any, connection: Any) -> Iterator[Any]:
             yield model
 
 
-def schema_of(apps: Any, connection: Any) -> Schema:
-    """Return the schema of a registry of models."""
+def schema_of(apps: Any, connection: Any, ignored: Container[str] = ()) -> Schema:
+    """Return the schema of a registry of models, without the models that have these labels."""
     schema = Schema({}, Counter())
     for model in stored_models(apps, connection):
         meta = model._meta
+        if (meta.auto_created or model)._meta.label_lower in ignored:
+            continue
         schema.tables[meta.db_table] = model
         schema.places.update(Place(meta.db_table, column) for column in ("", *columns_of(model)))
         schema.places.update(Place(index.name) for index in (*meta.indexes, *meta.constraints))
