@@ -258,6 +258,11 @@ class TestMove:
         await self.fenced(partition, replace(MOVING, revision=9, layout=3))
         assert await self.write(partition, Put("k", "1.0", b"x")) == Stale("layout")
 
+    async def test_a_copy_is_not_durable_without_its_replicas(self, partition):
+        await self.fenced(partition)
+        partition.store._replicas.least = partition.store._replicas.wait_ms = 1
+        assert await partition.store.call(Import("notes", 2, ())) == Imported(durable=False)
+
     async def test_a_copy_never_replaces_what_the_partition_knows(self, partition):
         assert await self.copy(partition, a=(1, b"old")) == Stale("fence")
         await self.fenced(partition)

@@ -13,6 +13,9 @@ import redis
 from peerupgrade import PeerUpgradeError
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import find_server
+from peerupgrade.adapters.redis.store import RedisStore
+from peerupgrade.core.messages.replies import Failed
+from peerupgrade.core.messages.requests import Import, Remove, SetHold
 from tests.adapters import topologies
 from tests.adapters.topologies import PASSWORD, connected, link_to, port_of
 from tests.runtime.test_failovers import ASKS, made, run, warnings
@@ -147,14 +150,30 @@ async def test_a_write_fails_although_the_announcement_of_the_failover_is_late(s
         with contextlib.suppress(redis.ConnectionError):  # the promotion closes all connections
             return (await run(new.url, "INFO", "replication"))["role"] == "master"
 
+    async def scripts_run():
+        return (await run(old.url, "INFO", "commandstats"))["cmdstat_evalsha"]["calls"]
+
+    async def have_run():
+        return await scripts_run() >= before + len(writes)
+
     await eventually(is_followed)
+    store = await stack.enter_async_context(
+        contextlib.aclosing(RedisStore(link, "a", timeout_s=60))
+    )
+    writes = [Import("notes", 2, ()), Remove("notes", ("k",)), SetHold("ann", "")]
+    for write in writes * 2:  # this opens the connections, and loads the scripts
+        assert not isinstance(await store.call(write), Failed)
+    before = await scripts_run()
     late.hold()
     await run(at(port), "SENTINEL", "FAILOVER", "main")
     await eventually(is_promoted)
+    replies = asyncio.gather(*map(store.call, writes))
+    await eventually(have_run)
     await connection.ask("SET", "k", "lost")
     asyncio.get_running_loop().call_soon(late.heal)
     with pytest.raises(OSError, match="the Sentinels are replacing"):
         await link.access.sentinels.confirm(connection)
+    assert [type(reply) for reply in await replies] == [Failed] * len(writes)
 
 
 async def test_unlisted_sentinels_that_cannot_be_asked_are_named_and_stop_no_write(

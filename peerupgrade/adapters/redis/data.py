@@ -153,7 +153,7 @@ class RedisData:
         if isinstance(request, Import):
             async with self._copier.use("copy records") as connection:
                 reply = await self._import(connection.binary, request)
-                await self._copier.confirm(connection)
+                await self._copier.confirm(connection)  # mutant: copy failover
                 return reply
         is_page = isinstance(request, (Scan, Convert)) or (
             isinstance(request, Fetch) and len(request.keys) > _FIRST_PAGE
@@ -162,7 +162,7 @@ class RedisData:
         async with client.use(type(request).__name__.lower()) as connection:
             reply = await self._ask(connection.binary, request)
             if not isinstance(request, Fetch | Scan):
-                await client.confirm(connection)
+                await client.confirm(connection)  # mutant: write failover
             return reply
 
     async def _ask(
@@ -274,7 +274,7 @@ class RedisData:
         answer = await connection.run(_IMPORT, self._keys_of(request.collection), *args)
         if answer[0] != b"imported":
             return _refusal(answer)
-        needed = self._replicas.needed_of(answer[1])
+        needed = self._replicas.needed_of(answer[1])  # mutant: copy replicas
         return Imported(await self._replicas.confirm(connection, needed) >= needed)
 
     def _page_of(self, request: Scan | Convert) -> int:

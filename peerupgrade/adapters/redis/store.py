@@ -393,7 +393,7 @@ class RedisStore:
             await convert_first_format(connection, keys)
             answer = await self.receipts.run(connection, script, names, *args, writes=writes)
         if writes:
-            await self.client.confirm(connection)
+            await self.client.confirm(connection)  # mutant: hold failover
         return answer, known
 
     def _read(self, raw: Sequence[Any], known: ClusterRecord | None) -> Reply:
@@ -438,7 +438,7 @@ class RedisStore:
             needed = self._replicas.needed_of(int(raw[2])) if raw[0] in _WRITTEN else 0
             confirmed = await self._replicas.confirm(connection, needed)
         reply = self._read(raw, known)
-        if confirmed >= needed or not isinstance(reply, Done | Claimed):
+        if confirmed >= needed or not isinstance(reply, Done | Claimed):  # mutant: durable
             return reply
         # A hold (R23), an exclusion (S8) or a slot (R29) that a failover could still lose must not
         # be reported as done.

@@ -95,7 +95,7 @@ class Code:
         return self.mentions(*names)
 
     def _use(self, module: str) -> None:
-        self._is_obscure |= not _is_harmless(module)
+        self._is_obscure |= not _is_harmless(module)  # mutant: helper
 
     def _search(self, value: Any) -> None:
         if any(value is one for one in self._seen):
@@ -117,7 +117,7 @@ class Code:
             self._search([value.value, type(value)] if isinstance(value, Enum) else [*value])
             self._search([one for name, one in vars(value).items() if not name.startswith("_")])
         elif isinstance(value, ModuleType):
-            self._use(value.__name__)
+            self._use(value.__name__)  # mutant: helper module
         else:
             self._use(getattr(value, "__module__", None) or type(value).__module__)
             if not callable(value) and not self._is_obscure:
@@ -129,12 +129,12 @@ class Code:
                 self._drops += statement
             else:
                 self._words.update(_WORD.findall(statement))
-                self._is_obscure |= bool(_NAMELESS_SQL.search(statement))
+                self._is_obscure |= bool(_NAMELESS_SQL.search(statement))  # mutant: nameless SQL
 
     def _search_code(self, code: CodeType, variables: dict[str, Any]) -> None:
         self._search(code.co_names)
         self._search([getattr(settings, name, None) for name in code.co_names if name.isupper()])
-        self._is_obscure |= any(map(_NAMELESS_PYTHON.fullmatch, code.co_names))
+        self._is_obscure |= any(map(_NAMELESS_PYTHON.fullmatch, code.co_names))  # mutant: nameless
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
                 self._search_code(constant, variables)
@@ -143,16 +143,17 @@ class Code:
         for step, following in pairwise(dis.get_instructions(code)):
             if step.opname == "IMPORT_NAME":
                 module = sys.modules.get(step.argval) or ModuleType(step.argval)
+                # mutant: import
                 self._search(None if following.opname == "IMPORT_FROM" else module)
             elif step.opname == "IMPORT_FROM":
-                self._search(_constant_or_whole(module, step.argval))
+                self._search(_constant_or_whole(module, step.argval))  # mutant: import from
             elif step.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
                 attribute = following.argval if following.opname == "LOAD_ATTR" else ""
                 self._search(_constant_or_whole(variables.get(step.argval), attribute))
             elif step.opcode in dis.hasname and step.argval in ("values", "values_list"):
                 # Without the names of fields, these methods return all of them.
                 is_named = following.opname == "LOAD_CONST" and isinstance(following.argval, str)
-                self._is_obscure |= not is_named
+                self._is_obscure |= not is_named  # mutant: all values
 
 
 def _constant_or_whole(owner: Any, name: str) -> Any:
@@ -168,5 +169,5 @@ def _is_harmless(module: str) -> bool:
 
 def _has_methods(model: Any) -> bool:
     """Return whether a model keeps code of the project even in a migration."""
-    classes = (*model.bases, *dict(model.managers).values())
+    classes = (*model.bases, *dict(model.managers).values())  # mutant: model method
     return any(not getattr(one, "__module__", "django.").startswith("django.") for one in classes)

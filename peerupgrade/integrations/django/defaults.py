@@ -165,6 +165,7 @@ class _Editor(BaseDatabaseSchemaEditor):
     def _outdates(self, default: str, old: Any, new: Any) -> bool:
         is_retyped = family(old, self.connection) != family(new, self.connection)
         is_call = re.match(r"[\w.]+\(", default)  # the project's own, such as gen_random_uuid()
+        # mutant: unique default
         must_differ = (new.unique and not old.unique) or (is_token(new) and not is_token(old))
         return is_retyped or bool(must_differ and not is_call)
 
@@ -208,7 +209,7 @@ class _Editor(BaseDatabaseSchemaEditor):
 
     def fill(self, model: Any, field: Any) -> None:
         """Replace NULL by the default. Unlike Django, give each row its own token."""
-        if is_token(field) or not (field.is_relation or _samples(field)):
+        if is_token(field) or not (field.is_relation or _samples(field)):  # mutant: own token
             rows = models.QuerySet(model, using=self.connection.alias)
             rows = rows.filter(**{f"{field.name}__isnull": True})
             for key in rows.order_by().values_list("pk", flat=True):

@@ -105,7 +105,7 @@ def _refusal(findings: list[PlannedHazard], hastened: list[Postponed]) -> Iterat
     yield "These operations would break the release that is running. Nothing was changed."
     for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):
         yield from (*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}")
-    if any(is_noop(one.operation) for one in findings):
+    if any(is_noop(one.operation) for one in findings):  # mutant: skip setting
         # A setting would also let every other installation skip the release.
         yield "Or stop the old release, and run plain `migrate`."
         return

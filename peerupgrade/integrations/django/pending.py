@@ -193,7 +193,7 @@ def _mapped_places(models: Iterable[Any]) -> dict[Place, str]:
 
 
 def _still_mapped(names: Iterator[str]) -> Wait | None:
-    if name := next(names, ""):
+    if name := next(names, ""):  # mutant: mapped field
         return Wait(f"it removes {name}, which this release still has", needs_operator=True)
     return None
 
@@ -288,12 +288,12 @@ def apply(database: str, key: Key) -> bool:
     """Apply what the database lacks of a migration. Return False if another process came first."""
     connection = connections[database]
     with migration_lock(connection) as is_held, ExitStack() as stack:
-        if not is_held:
+        if not is_held:  # mutant: migration lock
             return False
         history = History(connection)
         history.check_consistent_history(connection)
         if operations := [one for one in history.waiting() if one.key == key]:
-            if _overtaken(history, operations):
+            if _overtaken(history, operations):  # mutant: newer table
                 return False
             history.finish(operations, partial(limit_waits, connection, stack, "apply_start"))
         # With a target that is applied, Django would take back all later migrations.

@@ -221,6 +221,7 @@ class _Rehearsal:
             if not is_opaque(step) or copied(place, migration).denial in denied_copies():
                 return False
             follows_app = model.app_label in dict(self._history.ancestors(key_of(migration)))
+            # mutant: copied field
             return self._code(step).may_read(model, name, follows_app=follows_app)
 
         applied = self._history.applied_migrations
@@ -236,6 +237,7 @@ class _Rehearsal:
             if may_copy(one.migration, one.operation) and (
                 one.row in applied or self._code(one.operation).may_write(names)
             ):
+                # mutant: late copy
                 raise _NeedError(self._history, removal.migration, operation, one)
         return []
 
@@ -417,6 +419,7 @@ class _Rehearsal:
         if postponed and isinstance(operation, REMOVALS) and not postponed.alias:
             return None  # every name stays in the state
         loses_name = any(isinstance(one, RENAMES + REMOVALS) for one in flattened(operation))
+        # mutant: skipped release
         if (loses_name or is_opaque(operation)) and (code := self._code_before(migration)):
             return code[0]
         own = subjects(operation, migration.app_label)

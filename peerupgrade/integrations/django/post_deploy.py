@@ -88,7 +88,7 @@ class PostDeploy:
         for release in set(filter(None, map(self._release, migrations))):
             self._node.migration(str(release), name=self.name, last=True)(self._after_raise)
         # A member whose models still use a removed column counts as another release.
-        names = " ".join([*map(str, migrations), *still_used])
+        names = " ".join([*map(str, migrations), *still_used])  # mutant: other models
         self.fingerprint = blake2b(names.encode(), digest_size=6).hexdigest()
         internals_of(self._node).application.databases.append(self)
 
@@ -205,9 +205,9 @@ class PostDeploy:
             if lacking := next((key for key in migration.needs if key not in keys), None):
                 reason = f"it needs {'.'.join(lacking)}, which is neither applied nor due"
                 wait = Wait(reason, needs_operator=True)
-            if wait := wait or hindrance:
+            if wait := wait or hindrance:  # mutant: old process
                 waits.append(_named(migration, wait))
-            elif cleared.issuperset(migration.needs):
+            elif cleared.issuperset(migration.needs):  # mutant: failed copy
                 try:
                     if await self._apply(migration):
                         cleared.add(migration.key)

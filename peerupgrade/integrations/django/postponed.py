@@ -158,7 +158,7 @@ class Postponed(Operation):
                 editor.connection.check_constraints()  # pending checks would forbid ALTER TABLE
         dropped = self.places(before)
         # Django drops with CASCADE, and a view may have been created while the operation waited.
-        if problem := casualties(editor.connection, dropped):
+        if problem := casualties(editor.connection, dropped):  # mutant: cascade
             raise CommandError(f"{self} cannot run as long as {problem}")
         with keeping_hand_made(editor, dropped) if self.is_prepared else nullcontext():
             self.remainder.database_forwards(self.key[0], editor, before, after)

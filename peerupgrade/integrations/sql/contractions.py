@@ -53,7 +53,7 @@ class Contractions:
         """Return a column that this process maps, and that the contraction removes."""
         found = (Name(*one.split("\n")) for one in known.named(Note.REMOVES, revision.id))
         lost = {*due_footprint(revision.script, known).lost, *found}
-        columns = mapped_columns(self._history.modules)
+        columns = mapped_columns(self._history.modules)  # mutant: mapped column
         return min((column for column in columns if column.name.is_in(lost)), key=str, default=None)
 
     def note_models(self, state: State, member: str) -> None:
@@ -106,7 +106,7 @@ class Contractions:
     def _obstacle(self, revision: Revision, known: Ledger) -> Wait | None:
         if column := self._mapping(revision, known):
             return _still_mapped(column)
-        if wait := backfill_record.unfinished(known, revision.release):
+        if wait := backfill_record.unfinished(known, revision.release):  # mutant: backfill first
             return wait
         if work.unfilled(known, [revision.id]):
             return Wait(
@@ -116,7 +116,7 @@ class Contractions:
             due_footprint(revision.script, known),
             self._history.ancestry([revision.id]),
         )
-        for earlier in self._history.revisions:
+        for earlier in self._history.revisions:  # mutant: drop order
             if earlier is not revision and earlier.id in ancestors and known.is_due(earlier.id):
                 if reason := dependency(revision.script, own, earlier.script, known):
                     return Wait(f"it cannot overtake {earlier.id}, because {reason}")
@@ -142,7 +142,7 @@ class Contractions:
         if present := sorted(models.keys() & limits.members):
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
         cleared_ms = int(known.get(Note.CLEARED, revision.id) or limits.now_ms)
-        delay_ms = self._history.delay_ms(revision)
+        delay_ms = self._history.delay_ms(revision)  # mutant: contract_after
         if delay_ms and limits.now_ms < cleared_ms + delay_ms:
             return Wait(HAS_DELAY, cleared_ms + delay_ms)
         if limits.is_divided:  # a member without the revision cannot have noted its models
@@ -170,7 +170,7 @@ class Contractions:
         optional = {name for name in altered if allows_null(connection, name)}
         revision.script.module.upgrade(**self._history.arguments(revision.script))
         if lost := mapped - existing(connection, mapped):
-            raise _StillMappedError(min(lost, key=str))
+            raise _StillMappedError(min(lost, key=str))  # mutant: hidden drop
         fence.enter(connection)
         required = {name for name in optional if not allows_null(connection, name)}
         for name in required | revision.footprint.lost:

@@ -54,7 +54,7 @@ class Contractor:
         with cancellable_pause() as pause:
             wait = await in_thread(columns.inspect, pause)
         if wait is None and limits is not None:  # that may have taken minutes
-            now = await self.limits()
+            now = await self.limits()  # mutant: late hold
             wait = now.halt or await in_thread(self.contractions.check, revision, fence, now)
         return wait or await in_thread(columns.drop)
 

@@ -69,6 +69,7 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
 def _syncs(revision: Footprint, name: Name) -> bool:
     """Return True if the revision has a trigger that may pass on later writes to `name`."""
     tables = {table for one in revision.statements for table in _TRIGGER.findall(one)}
+    # mutant: other trigger
     is_elsewhere = tables and tables.isdisjoint((name.table.rpartition(".")[2], UNKNOWN))
     return revision.has_trigger and revision.mentions(name) and not is_elsewhere
 

@@ -304,6 +304,7 @@ class SqlDatabase:
 
     async def _question(self, backfill: Registered, state: State, *, is_active: bool) -> str:
         """Record and return the question about a backfill of unknown state; "" if it may run."""
+        # mutant: backfill twice
         if not backfill.is_in_doubt(state, self.backfills, is_active=is_active):
             return ""
         release, name = backfill.release, backfill.name
@@ -365,7 +366,7 @@ class SqlDatabase:
         if state is None or not state.ledger.phases:
             return
         due = [one for one in self._history.revisions if state.ledger.is_due(one.id)]
-        if state.clusters:
+        if state.clusters:  # mutant: laptop
             _log.warning(
                 "This node stands alone, and changes nothing in the database %s, which belongs to"
                 " the cluster %s. If it is a copy, run there: DELETE FROM peerupgrade_fence",
@@ -476,9 +477,9 @@ class SqlDatabase:
             await self._note(revision, fence, Note.SKIPPED, limits)
             return None
         is_cleared = state.ledger.get(Note.CLEARED, revision.id) is not None
-        if not is_cleared and self._history.may_be_forgotten(revision):
+        if not is_cleared and self._history.may_be_forgotten(revision):  # mutant: unlisted change
             return about(revision, _unlisted(revision.release))
-        if wait := limits.halt or (None if is_cleared else limits.doubt):
+        if wait := limits.halt or (None if is_cleared else limits.doubt):  # mutant: drop early
             return about(revision, wait)
         if not is_cleared:
             if state.lacks(revision):

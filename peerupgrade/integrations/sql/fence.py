@@ -70,7 +70,7 @@ class Fence:
         if self.cluster is None or self.epoch is None:
             return
         newest = own.where(FENCE.c.epoch <= self.epoch).values(epoch=self.epoch)
-        if not connection.execute(newest).rowcount:
+        if not connection.execute(newest).rowcount:  # mutant: SQL fence
             raise RefusedError(
                 f"epoch {self.epoch} of cluster {self.cluster!r} may not change the database: a"
                 " newer master has begun to",

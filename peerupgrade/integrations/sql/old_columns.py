@@ -68,6 +68,7 @@ class OldColumns:
             self._transaction(change, partial(dropping.check_dependents, waivers=self._waivers))
         for change in self._changes:
             if change.new:
+                # mutant: seal
                 self._transaction(change, partial(dropping.seal, waivers=self._waivers))
                 with self._engine.connect() as connection:
                     connection.execution_options(isolation_level="AUTOCOMMIT")

@@ -86,7 +86,7 @@ def obstacle(connection: sa.Connection, script: Script, known: Ledger) -> str:
         if noted is None or name in own.renamed:  # `--sql` and earlier releases note nothing
             continue
         for one in catalog.dependents(asking(connection), table, column):
-            is_harmed = (column and one.is_composite) or not one.goes_along
+            is_harmed = (column and one.is_composite) or not one.goes_along  # mutant: new view
             is_meant = one.name in waivers.ignored_dependents or one.name.lower() in dropped
             if is_harmed and not is_meant and f"\n{one}\n" not in f"\n{noted}\n":
                 return (

@@ -87,7 +87,7 @@ class Steps:
     ) -> None:
         """Adapt the steps of an upgrade. `enter` is called with the revision before each."""
         if not self._is_new:
-            copies.check(self._scripts, [step.revision for step in steps])
+            copies.check(self._scripts, [step.revision for step in steps])  # mutant: SQL copy
         for step in steps:
             if label(step.revision)[1] or not self._is_new:
                 run = partial(self._upgrade, step.revision, step.migration_fn, enter)
@@ -106,7 +106,7 @@ class Steps:
         context, revision, (release, phase) = self._context, script.revision, label(script)
         own = footprint_of(script)
         ledger.create(context, self._connection)
-        if phase == CONTRACT and not self._is_new:
+        if phase == CONTRACT and not self._is_new:  # mutant: postpone
             message = "Revision %s is left to the cluster: it runs once all nodes act at %s"
             log.info(message, revision, release)
             self._warn_of_required(script, own)
@@ -190,14 +190,14 @@ class Steps:
         ancestors = self._scripts.iterate_revisions(script.revision, "base", inclusive=True)
         due = [earlier for earlier in ancestors if known.is_due(earlier.revision)]
         for earlier in due:
-            if reason := dependency(script, own, earlier, known):
+            if reason := dependency(script, own, earlier, known):  # mutant: reused name
                 raise CommandError(
                     f"Revision {script.revision} cannot run before the cluster has finished"
                     f" revision {earlier.revision}, because {reason}. {_remedy(earlier)}"
                 )
         unfilled = work.unfilled(known, (earlier.revision for earlier in due))
         needed = [one for one in unfilled if own.mentions(one[1].new_name) or not own.is_complete]
-        filling.fill_all(self._context, needed)
+        filling.fill_all(self._context, needed)  # mutant: fill first
         try:
             yield
         except Exception as error:
@@ -297,7 +297,7 @@ class Steps:
         known = self._ledger()
         if known.get(Note.DOWNGRADED, revision) is None:
             reverting.report_lockout(connection, revision)
-            reverting.report_losses(self._context, connection, revision)
+            reverting.report_losses(self._context, connection, revision)  # mutant: downgrade loss
             include_ddl(connection)
             briefly(connection, begin)
         reverting.finish(self._context, connection, revision)

@@ -3,6 +3,7 @@
 `tags` finds their statements in the package; `mutation` runs and judges them.
 """
 
+from tests.lab.sim.data_mutants import DATA_MUTANTS
 from tests.lab.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.lab.sim.tags import Mutant
 
@@ -749,4 +750,4 @@ MUTANTS = [
     Mutant("heartbeat", "an older heartbeat replaces a newer one", "new != known"),
     Mutant("R10g", "gossip takes an older record for a newer one", "record"),
 ]
-MUTANTS += RUNTIME_MUTANTS
+MUTANTS += RUNTIME_MUTANTS + DATA_MUTANTS

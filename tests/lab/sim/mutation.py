@@ -11,11 +11,16 @@ import importlib.machinery
 import json
 import os
 import re
+import shutil
 import sys
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import ExitStack, chdir
 from multiprocessing import get_context
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import urlsplit
 
+from tests.lab.sim.data_mutants import DATA_MUTANTS
 from tests.lab.sim.mutants import MUTANTS
 from tests.lab.sim.runtime_mutants import RUNTIME_MUTANTS
 from tests.lab.sim.tags import ROOT, mutated
@@ -80,6 +85,8 @@ def noticing_test(rule, known=""):
         known: the test that is tried first.
     """
     mutant = _install(rule)
+    if mutant in DATA_MUTANTS:
+        return known if known and _fails_in_ci(known) else ""
     sim, core = ROOT / "tests" / "lab" / "sim", ROOT / "tests" / "core"
     of_module = [path for path in core.glob("test_*.py") if f"{mutant.module} " in path.read_text()]
     scenarios = [sim / f"test_{name}.py" for name in _SCENARIOS]
@@ -91,6 +98,25 @@ def noticing_test(rule, known=""):
         if tests and (name := _first_failure(tests)):
             return name
     return ""
+
+
+def _fails_in_ci(test):
+    """Run a test without its trials, and with the database that `test_django.py` gives it."""
+    os.environ.setdefault("TESTS_WAIT_S", "20")
+    with ExitStack() as stack:
+        if "/django_" in test:
+            home = stack.enter_context(TemporaryDirectory())
+            shutil.copytree(ROOT / "tests/examples/club", home, dirs_exist_ok=True)
+            stack.enter_context(chdir(home))
+            sys.path[:0] = [home, str(ROOT)]
+            os.environ.update(DJANGO_SETTINGS_MODULE="settings", PGDATABASE="")
+        if "/django_cases" in test:
+            from tests.support.postgres import postgres
+
+            url = urlsplit(stack.enter_context(postgres()))
+            os.environ.update(PGHOST=url.hostname, PGPORT=str(url.port))
+            os.environ.update(PGUSER="postgres", PGDATABASE="postgres")
+        return bool(_first_failure([ROOT / test, "-m", "not trial"]))
 
 
 def _first_failure(tests):

@@ -1,14 +1,19 @@
 """A database that only the caller's shell names keeps its data, and stops no test needlessly."""
 
+import io
+import json
 import shutil
 import socket
 import sys
+from contextlib import AsyncExitStack, chdir, redirect_stdout
+from itertools import product
 
 import pytest
 
+from peerupgrade.cli import main
 from peerupgrade.testing.upgradetest.database.locations import refuse_inherited_data
+from peerupgrade.testing.upgradetest.database.stand_ins import StandIns
 from peerupgrade.testing.upgradetest.result import NotTestedError
-from tests.testing.upgradetest.test_command import result_of
 from tests.testing.upgradetest.test_schemas import postgresql, sql, url  # noqa: F401 - fixtures
 from tests.testing.upgradetest.test_verdicts import ADD, SHOP, commit, write
 
@@ -28,7 +33,9 @@ def result_with(directory, files, *words):
     commit(directory, SHOP | files)
     write(directory, ADD)
     prepare = f"{sys.executable} migrate.py"
-    return result_of(directory, "--from", "main", "--prepare", prepare, *words)[1]
+    with chdir(directory), redirect_stdout(io.StringIO()) as output:  # mutants reach no subprocess
+        main(["test-upgrade", "-o", "json", "--from", "main", "--prepare", prepare, *words])
+    return json.loads(output.getvalue())
 
 
 @pytest.mark.parametrize("reset", ["", pytest.param("true", marks=pytest.mark.trial)])
@@ -46,10 +53,14 @@ def test_unused_databases_are_left_alone(tmp_path, monkeypatch, reset):
     assert reset or result["tested"]["tables"] == ["item"]
 
 
-@pytest.mark.trial
-@pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)
-@pytest.mark.parametrize("has_data", [False, True])
-@pytest.mark.parametrize("comment", ["", "# SHOP_URL"])
+@pytest.mark.parametrize(
+    ("url", "has_data", "comment"),
+    [
+        pytest.param(*case, marks=() if case == ("postgresql", True, "") else pytest.mark.trial)
+        for case in product(["sqlite", "postgresql"], [False, True], ["", "# SHOP_URL"])
+    ],
+    indirect=["url"],
+)
 def test_a_used_database_is_migrated_only_if_it_is_empty(
     tmp_path,
     monkeypatch,
@@ -73,6 +84,26 @@ def test_a_database_whose_address_is_in_the_code_is_refused(tmp_path, monkeypatc
     monkeypatch.setenv("NOTES_URL", file)
     result = result_with(tmp_path / "shop", {"alembic.ini": f"sqlalchemy.url = {file}"})
     assert "NOTES_URL has data" in result["failure"]["reason"]
+
+
+@pytest.mark.parametrize("in_pipeline", ["", "true"])
+def test_a_database_with_data_gets_a_stand_in_or_is_refused(tmp_path, monkeypatch, in_pipeline):
+    sql(file := f"sqlite:///{tmp_path}/notes.db", DATA)
+    monkeypatch.setenv("NOTES_URL", file)
+    monkeypatch.setenv("CI", in_pipeline)
+    stand_ins = StandIns(tmp_path, AsyncExitStack())
+    stand_ins.choose({}, lambda _: False, (), may_destroy=False)
+    assert "NOTES_URL" in stand_ins.ignored
+    with pytest.raises(NotTestedError, match="NOTES_URL has data in the table note"):
+        stand_ins.choose({}, lambda text: text in file, (), may_destroy=False)
+
+
+def test_a_database_that_cannot_be_read_is_refused(tmp_path, monkeypatch):
+    (file := tmp_path / "notes.db").write_bytes(b"SQLite format 3\0" + b"damaged" * 99)
+    monkeypatch.delenv("CI", raising=False)
+    monkeypatch.setenv("NOTES_URL", f"sqlite:///{file}")
+    with pytest.raises(NotTestedError, match="may have data"):
+        refuse_inherited_data({}, {"NOTES_URL"})
 
 
 @pytest.mark.skipif(not shutil.which("psql"), reason="needs psql")

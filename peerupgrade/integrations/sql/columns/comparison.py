@@ -36,12 +36,12 @@ def other_inputs(sql: Statements) -> list[str]:
 def is_kept(sql: Statements, *, is_lossy: bool) -> str:
     """Return the condition that a row loses nothing with its old column."""
     change, down = sql.change, sql.change.down
-    if has_word(down, change.old) and not is_lossy:  # it must not copy the answer
+    if has_word(down, change.old) and not is_lossy:  # it must not copy the answer; mutant: blank
         blank = f"SELECT {sql.as_stored('NULL', change.before.type)} AS {sql.old}"
         down = f"SELECT ({down}) FROM ({blank}) AS blank"
     is_restored = sql.is_same(sql.old, sql.as_stored(down, change.before.type))
     is_converted = sql.is_same(sql.new, sql.as_stored(change.up, change.type))
-    if not is_lossy and other_inputs(sql):
+    if not is_lossy and other_inputs(sql):  # mutant: other inputs
         is_restored = f"{is_restored} AND {is_converted}"
     may_differ = "1 = 1" if is_lossy else sql.is_null(sql.old)
     return (

@@ -31,7 +31,7 @@ def check_dependents(sql: Statements, waivers: Waivers) -> None:
     """Raise `StillNeededError` if something in the catalog needs the old column."""
     ignored = waivers.ignored_dependents | _emptied_indexes(sql)
     found = [one for one in sql.catalog.dependents() if one.name not in ignored]
-    if found:
+    if found:  # mutant: dependents
         users = " and ".join(map(str, found[:_DEPENDENTS_SHOWN]))
         raise StillNeededError(
             f"{sql.change.old_name} is still used by {users}. Change or drop that;"
@@ -74,7 +74,7 @@ def seal(sql: Statements, waivers: Waivers) -> bool:
 def check_values(sql: Statements, waivers: Waivers, pause: Pause) -> None:
     """Raise `StillNeededError` if the old column has a value that the new one lacks."""
     is_lossy = waivers.is_lossy(sql.change)
-    if lost := comparison.losses(sql, pause, is_lossy=is_lossy):
+    if lost := comparison.losses(sql, pause, is_lossy=is_lossy):  # mutant: comparison
         raise StillNeededError(f"{lost}. {comparison.remedy(sql, is_lossy=is_lossy)}")
 
 
@@ -82,7 +82,7 @@ def drop_checked(sql: Statements, revision: str, waivers: Waivers) -> None:
     """Drop a column whose values were compared. After `StillNeededError`, the caller rolls back."""
     sql.lock()
     check_dependents(sql, waivers)
-    if sql.change.new and not seal(sql, waivers):
+    if sql.change.new and not seal(sql, waivers):  # mutant: compare again
         check_values(sql, waivers, lambda _: None)
     before = sql.catalog.try_writes(sql.change.old)
     drop(sql, revision)

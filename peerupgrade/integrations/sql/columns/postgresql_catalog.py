@@ -168,7 +168,7 @@ class PostgreSQLCatalog(Catalog):
         """Raise `ConfigError` if two releases could not write the old and the new column."""
         change, before = self.change, self.change.before
         for link in catalog.replication(asking(self.connection), self.table):
-            if link.kind == catalog.SUBSCRIPTION:
+            if link.kind == catalog.SUBSCRIPTION:  # mutant: subscriber
                 raise change.refusal(
                     f"{link} writes its table, and the trigger would overwrite replicated values",
                     f"on this subscriber, add {change.new} and allow NULL in {change.old} with"

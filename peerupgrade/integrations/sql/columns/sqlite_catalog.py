@@ -100,7 +100,7 @@ class SQLiteCatalog(Catalog):
                     f" checks before a trigger can act",
                     "move the default to the model first",
                 )
-        if change.default is not None and not self._do_defaults_agree():
+        if change.default is not None and not self._do_defaults_agree():  # mutant: two defaults
             raise change.refusal(
                 f"the default {change.default} is not what `up` makes of {change.before.default},"
                 f" so it would overwrite that value in an insert of the previous release",

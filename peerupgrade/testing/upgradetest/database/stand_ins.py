@@ -65,10 +65,11 @@ class StandIns:
                 if is_named(name):
                     self._named.add(name)
                 elif not may_destroy and is_named(str(location).rpartition("://")[2]):
+                    # mutant: shell address
                     refuse_inherited_data(settings, {name})  # no stand-in would be used
                 is_examined = name in self._named or isinstance(location, Path)
                 if not is_examined or (not may_destroy and data_in(location)):
-                    self._replaced[name] = value
+                    self._replaced[name] = value  # mutant: stand-in
 
     def choose_like(self, earlier: StandIns) -> None:
         """Decide as an earlier test did, which has since filled the databases that it could use."""

@@ -1,0 +1,77 @@
+"""The guards against lost data that the simulator never runs.
+
+The rules for shared data are in `mutants.py` (R8, R13, R28, R38 and R39). Tests with databases are
+too slow to be searched, so write the test of a new mutant into `noticed.json` yourself.
+"""
+
+from tests.lab.sim.tags import Mutant
+
+DATA_MUTANTS = [
+    # Shared data and decisions during a failover.
+    Mutant("copy failover", "records are moved to a replaced primary"),
+    Mutant("write failover", "a write to a replaced primary succeeds"),
+    Mutant("hold failover", "a decision on a replaced primary succeeds"),
+    Mutant("copy replicas", "a record is removed before a replica has its copy", "0"),
+    Mutant("durable", "a decision counts before a replica has it", "True"),
+    # The databases that the shell names during test-upgrade.
+    Mutant("shell refusal", "a database with data is not refused"),
+    Mutant("shell rows", "a database with data counts as empty", "[]"),
+    Mutant("shell unreadable", "an unreadable database counts as empty", "True"),
+    Mutant("shell psql", "without a driver, a database counts as empty", "[]"),
+    Mutant("shell address", "a database that the code names is migrated"),
+    Mutant("stand-in", "the commands get the real database"),
+    Mutant("shell used", "the second run gets a database with data", "partial(asyncio.sleep, 0)"),
+    # Django.
+    Mutant("helper", "code that hands `apps` to a helper passes"),
+    Mutant("helper module", "a copy in another module is missed"),
+    Mutant("import", "a copy in a module that the code imports is missed"),
+    Mutant("import from", "a copy in a helper that the code imports is missed"),
+    Mutant("nameless SQL", "a copy by SELECT * is missed"),
+    Mutant("nameless", "a copy with computed names is missed"),
+    Mutant("all values", "a copy by values() is missed"),
+    Mutant("model method", "a copy in a method of a model is missed", "()"),
+    Mutant("copied field", "the drop of a copied column waits", "False"),
+    Mutant("late copy", "a late copy overwrites newer values"),
+    Mutant("skipped release", "a release overtakes the copy that it needs", "False"),
+    Mutant("skip setting", "a setting lets every installation skip a release", "False"),
+    Mutant("code first", "a column is dropped before the code that reads it", "True"),
+    Mutant("cascade", "a drop takes a view along", "False"),
+    Mutant("hand-made", "a rebuilt table loses its indexes and triggers"),
+    Mutant("orphans", "a revert deletes rows of the new release", "True"),
+    Mutant("unique default", "a constant default stays on a unique column", part="unique new old"),
+    Mutant("own token", "rows share a token", "False"),
+    Mutant("newer table", "an old release rebuilds a newer table", "False"),
+    Mutant("mapped field", "a column that a model maps is dropped", "False"),
+    Mutant("other models", "the models of other members do not count", part="still_used"),
+    Mutant("old process", "a column is dropped beside the old release", "wait"),
+    Mutant("failed copy", "a column is dropped after its copy has failed", "True"),
+    Mutant("migration lock", "several members run a data migration", "False"),
+    # Alembic.
+    Mutant("SQL copy", "the drop of a copied column waits"),
+    Mutant("other trigger", "any trigger excuses a copy", "False"),
+    Mutant("postpone", "the command runs a contraction", "False"),
+    Mutant("wrong label", "a mislabelled contraction runs at once"),
+    Mutant("reused name", "a revision overtakes the drop that it needs", "False"),
+    Mutant("fill first", "a later revision reads an unfilled column"),
+    Mutant("downgrade loss", "a downgrade loses values silently"),
+    Mutant("comparison", "a column with unconverted values is dropped", "False"),
+    Mutant("compare again", "SQLite loses a write after the comparison", "False"),
+    Mutant("seal", "PostgreSQL loses a write after the comparison"),
+    Mutant("dependents", "a drop takes an index or a constraint along", "False"),
+    Mutant("blank", "`down` reads the value that it should restore", "False"),
+    Mutant("other inputs", "an outdated value counts as converted", "False"),
+    Mutant("two defaults", "a default overwrites an inserted value", "False"),
+    Mutant("subscriber", "a trigger overwrites replicated values", "False"),
+    Mutant("new view", "a contraction takes a later view along", "False"),
+    Mutant("backfill first", "a column is dropped before its backfill", "False"),
+    Mutant("mapped column", "a column that a member maps is dropped", "()"),
+    Mutant("hidden drop", "a drop with a computed name is not taken back"),
+    Mutant("drop order", "a drop overtakes a contraction that reads its column", "()"),
+    Mutant("contract_after", "old values are not kept for their delay", "0"),
+    Mutant("late hold", "a hold during the comparison is missed", "limits"),
+    Mutant("drop early", "a column is dropped beside the old release", "False"),
+    Mutant("unlisted change", "a forgotten change counts as retired", "False"),
+    Mutant("backfill twice", "a repeated backfill overwrites newer values", "True"),
+    Mutant("laptop", "a standalone node works on the database of a cluster", "False"),
+    Mutant("SQL fence", "a replaced master changes the database", "False"),
+]
