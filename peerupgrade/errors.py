@@ -9,12 +9,16 @@ precise classes for these are its subclasses, so `except ConfigError` and exit c
 
 from __future__ import annotations
 
+import errno
+import sys
 from enum import IntEnum
 from typing import ClassVar, Self
 
 from peerupgrade.base.wording.described import Described
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.base.wording.sentences import with_detail
+
+OUT_OF_FILES = (errno.EMFILE, errno.ENFILE)
 
 
 class ExitCode(IntEnum):
@@ -53,6 +57,9 @@ class PeerUpgradeError(Exception):
     def __init__(self, message: str, *, hint: str = "") -> None:
         super().__init__(message)
         self.hint = hint
+        # Any file or socket can be the one too many, so advice about that one would mislead.
+        if isinstance(cause := sys.exception(), OSError) and cause.errno in OUT_OF_FILES:
+            self.hint = "raise the limit on open files, which `ulimit -n` shows"
 
     @property
     def message(self) -> str:

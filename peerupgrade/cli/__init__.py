@@ -21,7 +21,7 @@ from peerupgrade.base.reading.guesses import means_store
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
 from peerupgrade.core.model.names import escape_control_characters
-from peerupgrade.errors import ConfigError, DiskError, ExitCode, PeerUpgradeError
+from peerupgrade.errors import OUT_OF_FILES, ConfigError, DiskError, ExitCode, PeerUpgradeError
 
 if TYPE_CHECKING:
     from cyclopts import App, CycloptsError, Token
@@ -268,6 +268,8 @@ def _report_error(error: PeerUpgradeError) -> int:
 
 
 def _report_bug(error: Exception) -> int:
+    if isinstance(error, OSError) and error.errno in OUT_OF_FILES:
+        return _report_error(ConfigError(str(error)))
     if _debugging():
         _print_traceback(error)
     if not IS_POSIX:  # the command has probably used something that Windows lacks

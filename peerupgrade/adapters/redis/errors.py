@@ -10,7 +10,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from peerupgrade.adapters.redis.url import StoreUrl
-from peerupgrade.errors import ConfigError, PeerUpgradeError, ServerRefusesError, UnavailableError
+from peerupgrade.errors import (
+    OUT_OF_FILES,
+    ConfigError,
+    PeerUpgradeError,
+    ServerRefusesError,
+    UnavailableError,
+)
 
 _REPLICA = re.compile(r"\b(READONLY|MASTERDOWN)\b|WAIT cannot be used with replica")
 _ELSEWHERE = re.compile(rf"{_REPLICA.pattern}|\b(NOREPLICAS|CLUSTERDOWN|MOVED)\b")
@@ -336,6 +342,8 @@ def _meaning(error: Exception, url: StoreUrl) -> _Meaning:
         return known
     if isinstance(error, ssl.SSLCertVerificationError):
         return _certificate(error)
+    if isinstance(error, OSError) and error.errno in OUT_OF_FILES:
+        return replace(_CLOSED, what="needs a socket, but there are too many open files")
     known = next((meaning for kind, meaning in _BY_CAUSE if isinstance(error, kind)), _CLOSED)
     if isinstance(error, ssl.SSLError) and "CERTIFICATE_REQUIRED" in (error.reason or ""):
         known = _NO_CERTIFICATE
