@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import shlex
 import sys
 from collections.abc import Sequence
@@ -15,6 +16,8 @@ from peerupgrade.errors import ConfigError, UnavailableError
 # Nobody could answer a prompt, and a dead connection must not hang the test.
 SSH = "ssh -T -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10 -- {host}"
 _ANSWER_S = 60.0
+# A login script can print anything around it, also on the same line, such as a terminal's title.
+_RELEASE = re.compile(r"(\d+\.\d+\.\d+[\w.+]*)\r?\n")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,12 +82,9 @@ async def _problem(host: Host) -> str:
     finally:
         with suppress(ProcessLookupError):
             process.kill()
-    release = _last_line(printed)  # a login shell may print a greeting first
-    if process.returncode or not release:
-        said = _last_line(errors) or f"exit status {process.returncode}"
-        return f"host {host} cannot run peerupgrade ({said})"
-    return "" if release == __version__ else f"host {host} has peerupgrade {release}"
-
-
-def _last_line(output: bytes) -> str:
-    return output.decode(errors="replace").strip().rpartition("\n")[2][:300]
+    releases = _RELEASE.findall(printed.decode(errors="replace"))
+    if process.returncode or not releases:
+        said = errors.decode(errors="replace").strip().rpartition("\n")[2][:300]
+        return f"host {host} cannot run peerupgrade ({said or f'exit status {process.returncode}'})"
+    release = releases[-1]
+    return "" if release.endswith(__version__) else f"host {host} has peerupgrade {release}"

@@ -1,8 +1,10 @@
 """Worker processes for nodes, watchers or subscribers, controlled over stdin and stdout.
 
 Each request and each response is one line of JSON. All times are from CLOCK_MONOTONIC, which all
-processes of a machine share. A worker ends when its standard input is closed, so none outlives the
-process that has started it, even on another host. Passwords travel only in these requests.
+processes of a machine share. Passwords travel only in these requests.
+
+A worker ends when its standard input is closed. If the command's machine or network fails, nothing
+closes it. So the command keeps sending empty lines, and a worker also ends when they stop.
 """
 
 from __future__ import annotations
@@ -11,13 +13,14 @@ import asyncio
 import json
 import os
 import resource
+import select
 import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from itertools import cycle
-from typing import Any, TypeAlias
+from typing import Any, NoReturn, TypeAlias
 
 import uvloop
 
@@ -28,6 +31,8 @@ from peerupgrade.lab.loadtest.hosts import THIS_MACHINE, Host
 _LINE_BYTES_MAX = 2**24
 _CLOCK_READINGS = 15
 _END_S = 10.0
+_KEEPALIVE_S, _SILENCE_S = 0.5, 30
+_command_heard = asyncio.Event()
 _ANSWER_S, _ANSWER_EACH_S = 120.0, 2.0  # only a worker that hangs takes so long
 
 Marks: TypeAlias = dict[str, dict[str, float]]  # the times of events, by node and event
@@ -59,6 +64,7 @@ class WorkerProcess:
             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, limit=_LINE_BYTES_MAX,
             start_new_session=True,  # Ctrl-C reaches only this process, which then ends the workers
         )  # fmt: skip
+        _keep_alive(self.process)
 
     async def ask(self, do: str, **what: Any) -> Any:
         """Call the method named `do` in the worker process, and return its result.
@@ -134,6 +140,18 @@ class WorkerProcess:
         await self.process.wait()
 
 
+def _keep_alive(process: asyncio.subprocess.Process) -> None:
+    if process.returncode is None and process.stdin and not process.stdin.is_closing():
+        process.stdin.write(b"\n")
+        asyncio.get_running_loop().call_later(_KEEPALIVE_S, _keep_alive, process)
+
+
+async def hear_from_command() -> None:
+    """In a worker, wait for new proof that the command has not given this process up."""
+    _command_heard.clear()
+    await _command_heard.wait()
+
+
 @asynccontextmanager
 async def workers(
     module: str, shares: Sequence[Sequence[str]], hosts: Sequence[Host] = (THIS_MACHINE,)
@@ -164,7 +182,7 @@ def run_worker(make: type) -> None:
     """Run as a worker process of a load test, and serve the parent's requests on stdin.
 
     Each request names a method, which is called on one instance of the class `make`. The result is
-    written to stdout. At the end of stdin, the instance's method `close` is called if it has one.
+    written to stdout. At the end, the instance's method `close` is called if it has one.
     """
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
@@ -176,17 +194,38 @@ async def _serve_requests(make: type) -> None:
     worker = make()
     reader = asyncio.StreamReader(limit=_LINE_BYTES_MAX)
 
-    class Requests(asyncio.StreamReaderProtocol):
-        def eof_received(self) -> bool:
-            """End at once, even in the middle of a request."""
-            getattr(worker, "close", lambda: None)()
-            os._exit(0)
+    def end() -> NoReturn:
+        """End at once, even in the middle of a request."""
+        getattr(worker, "close", lambda: None)()
+        os._exit(0)
 
+    def end_if_abandoned(*_: object) -> None:
+        if not select.select([sys.stdin], [], [], 0)[0]:  # else this process was paused or busy
+            end()
+
+    class Requests(asyncio.StreamReaderProtocol):
+        def data_received(self, data: bytes) -> None:
+            signal.alarm(_SILENCE_S)  # unlike a timer, it interrupts a write that nobody reads
+            _command_heard.set()
+            super().data_received(data)
+
+        def connection_lost(self, _error: Exception | None) -> None:
+            end()
+
+    signal.signal(signal.SIGALRM, end_if_abandoned)
+    signal.alarm(_SILENCE_S)
     await asyncio.get_running_loop().connect_read_pipe(lambda: Requests(reader), sys.stdin)
     while line := await reader.readline():
-        ask = json.loads(line)
-        try:
-            reply = {"result": await getattr(worker, ask.pop("do"))(**ask)}
-        except PeerUpgradeError as error:
-            reply = {"error": error.message, "hint": error.hint}
-        print(json.dumps(reply), flush=True)  # noqa: T201 - the response
+        if line.strip():  # the first newline ends whatever a login script has printed
+            print(f"\n{json.dumps(await _reply(worker, **json.loads(line)))}", flush=True)  # noqa: T201
+    end()
+
+
+async def _reply(worker: object, /, do: str, **what: Any) -> dict[str, Any]:
+    try:
+        return {"result": await getattr(worker, do)(**what)}
+    except PeerUpgradeError as error:
+        failure = error
+    except OSError as error:
+        failure = UnavailableError(str(error) or repr(error))
+    return {"error": failure.message, "hint": failure.hint}

@@ -6,8 +6,8 @@ import subprocess
 import sys
 
 COMMAND = (sys.executable, "-m", "peerupgrade", "load-test")
-# Each "host" is a process on this machine that greets first, as login shells do.
-LAUNCHER = """env HOST={host} sh -c 'echo Welcome; exec "$@"' sh"""
+# Each "host" is a process on this machine that greets and sets a terminal's title, as logins do.
+LAUNCHER = """env HOST={host} sh -c 'printf "Welcome\\n\\033]0;10.0.0.1\\007"; exec "$@"' sh"""
 
 
 def with_code(directory, code):
