@@ -4,6 +4,10 @@ The nodes of one raise are all early or all late together, so their times are no
 samples. Each raise therefore counts once, with its slowest node. A rank test compares the raises of
 the two runs. It cannot see that a machine is slower for a whole run, so a difference must also be
 large.
+
+With five raises, one hiccup blinds the rank test. But hiccups only add time, so they move neither
+a run's median nor its fastest raise. A larger difference in both of these therefore counts, too,
+except for gossip, whose random rounds can double a time by chance.
 """
 
 from __future__ import annotations
@@ -22,6 +26,7 @@ from peerupgrade.lab.loadtest.results import MOMENTS, Difference, ScenarioResult
 
 RAISES_MIN = 5  # with fewer on each side, no outcome of the rank test is unlikely enough
 _CHANCE, _FACTOR, _LEAST_MS = 0.01, 1.25, 5.0
+_MEDIAN_FACTOR = 1.5
 _HINT = "make one with `peerupgrade load-test --scenario all -o json > baseline.json`"
 
 
@@ -68,7 +73,10 @@ def _difference(moment: str, before: Sequence[float], now: Sequence[float]) -> D
     if min(len(before), len(now)) < RAISES_MIN:
         return Difference(moment, old_ms, new_ms, "too few raises")
     low_ms, high_ms = sorted((old_ms, new_ms))
-    if high_ms < max(low_ms * _FACTOR, low_ms + _LEAST_MS) or chance(before, now) >= _CHANCE:
+    low, high = (before, now) if old_ms < new_ms else (now, before)
+    is_plain = high_ms >= low_ms * _MEDIAN_FACTOR and min(high) >= min(low) * _FACTOR
+    is_real = (is_plain and moment != "heard") or chance(before, now) < _CHANCE
+    if high_ms < max(low_ms * _FACTOR, low_ms + _LEAST_MS) or not is_real:
         return Difference(moment, old_ms, new_ms, "noise")
     return Difference(moment, old_ms, new_ms, "slower" if new_ms > old_ms else "faster")
 
