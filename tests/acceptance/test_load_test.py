@@ -104,10 +104,26 @@ def test_a_directory_is_no_file_for_a_picture(tmp_path, capsys):
     assert "it is a directory" in capsys.readouterr().err
 
 
+def pretend(monkeypatch, result, error=None):
+    async def run_load_test(size, so_far, progress, cleanup):
+        so_far.append(result)
+        if error:
+            cleanup.callback(print, "cleaning up")
+            raise error
+
+    monkeypatch.setattr("peerupgrade.lab.loadtest.run.run_load_test", run_load_test)
+
+
+def test_an_early_end_prints_the_results_and_its_cause_before_the_cleanup(capsys, monkeypatch):
+    pretend(monkeypatch, LoadTestResult(**RESULT), RuntimeError("it took too long"))
+    assert main(["load-test", "--json"]) == ExitCode.UNAVAILABLE
+    found = json.loads(capsys.readouterr().out.removesuffix("cleaning up\n"))
+    assert found["cause"] == "it took too long"
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /dev/full")
 def test_the_results_are_shown_although_the_picture_cannot_be_written(capsys, monkeypatch):
-    module = "peerupgrade.cli.test.load_test._run_with_progress"
-    monkeypatch.setattr(module, lambda *_: LoadTestResult(**RESULT))
+    pretend(monkeypatch, LoadTestResult(**RESULT))
     assert main(["load-test", "--picture", "/dev/full"]) == ExitCode.USAGE
     shown = capsys.readouterr()
     assert "1,000 nodes have switched" in shown.out
@@ -126,6 +142,7 @@ RESULT = {
     ("measured", "expected"),
     [
         ({}, "The nodes' own work takes most of the time"),
+        ({"is_store_anonymous": True}, "waits on purpose for six seconds"),
         ({"store_busy_share": 0.95}, "The store is at the limit of its CPU"),
         ({"limit_ms": [250.0]}, "The nodes' own work takes most of the time"),
         ({"round_trip_ms": 50.0}, "Round trips to the store take most of the time"),
@@ -163,7 +180,7 @@ def test_the_stages_after_the_switch_are_marked_and_every_colour_is_explained():
 def test_limits_decide_the_exit_code(limits, status, monkeypatch, capsys):
     stages_ms = {stage.name: float(stage.name != "commit") for stage in report.STAGES}
     result = LoadTestResult(2, 1, 1.0, [*range(200, 0, -1)], [1.0], stages_ms, 0, 0, 0, 2, 0)
-    monkeypatch.setattr("peerupgrade.cli.test.load_test._run_with_progress", lambda *_: result)
+    pretend(monkeypatch, result)
     assert main(["load-test", "-o", "json", *limits.split()]) == status
     found = json.loads(capsys.readouterr().out)
     assert (found["median_ms"], found["p99_ms"], found["unmeasured"]) == (100.5, 198, ["commit"])

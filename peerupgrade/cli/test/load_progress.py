@@ -6,23 +6,30 @@ import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from contextlib import AsyncExitStack
 
 from rich.console import Console
 from rich.progress import Progress, SpinnerColumn, TimeElapsedColumn
 
+from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.interruption import run_until_signal
 from peerupgrade.errors import UnavailableError
 
-_T = TypeVar("_T")
-
+INTERRUPTED = "a signal has interrupted it"
 _REPEAT_S = 15.0
 
 
 def run_with_progress(
-    test: Callable[[Callable[[str, float], None]], Awaitable[_T]], *, in_pipes: bool = True
-) -> _T:
-    """Run a test with a progress bar or, outside a terminal, with a line for each step."""
+    test: Callable[[Callable[[str, float], None], AsyncExitStack], Awaitable[None]],
+    show: Callable[[str], None],
+    *,
+    in_pipes: bool = True,
+) -> None:
+    """Run a test with a progress bar or, outside a terminal, with a line for each step.
+
+    However the test ends, `show` is called with the cause of an early end, or "". The cleanup comes
+    afterwards, because it waits for hosts and servers, and a pipeline may kill the command by then.
+    """
     console, began_s = Console(stderr=True), time.monotonic()
     columns = (SpinnerColumn(), *Progress.get_default_columns()[:2], TimeElapsedColumn())
     bar = Progress(*columns, console=console, transient=True, disable=not console.is_terminal)
@@ -38,13 +45,25 @@ def run_with_progress(
                 repetition.cancel()
             repetition = asyncio.get_running_loop().call_later(_REPEAT_S, progress, doing, share)
 
-    async def run() -> _T:
-        return await test(progress)
+    async def run() -> None:
+        async with AsyncExitStack() as cleanup:
+            cause = INTERRUPTED
+            try:
+                with bar:
+                    await test(progress, cleanup)
+                cause = ""
+            except Exception as error:
+                cause = masked(str(error))
+                raise
+            finally:
+                if repetition is not None:
+                    repetition.cancel()
+                show(cause)
+                sys.stdout.flush()
 
-    with bar:
-        try:
-            return run_until_signal(run())
-        except RuntimeError as error:
-            raise UnavailableError(
-                f"the load test has failed: {error}", hint="try fewer nodes, or more processes"
-            ) from error
+    try:
+        run_until_signal(run())
+    except RuntimeError as error:
+        raise UnavailableError(
+            f"the load test has failed: {error}", hint="try fewer nodes, or more processes"
+        ) from error

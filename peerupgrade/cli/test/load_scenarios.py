@@ -8,21 +8,22 @@ import sys
 import textwrap
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
-from peerupgrade.agent.config.configuration import read_configuration
+from peerupgrade.agent.config.configuration import DECLARED, Configuration, read_configuration
+from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.cli.terminal.pictures import check_writable, write_file
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
-from peerupgrade.cli.test.load_progress import run_with_progress
+from peerupgrade.cli.test.load_progress import INTERRUPTED, run_with_progress
 from peerupgrade.core.model.names import escape_control_characters
 from peerupgrade.errors import ConfigError, ExitCode
 from peerupgrade.lab.loadtest import summary
 from peerupgrade.lab.loadtest.baseline import check_comparable, compare, read_baseline
 from peerupgrade.lab.loadtest.page import page
 from peerupgrade.lab.loadtest.results import ScenarioResults
-from peerupgrade.lab.loadtest.scenario_run import Plan, run_scenarios, settings_of
+from peerupgrade.lab.loadtest.scenario_run import Plan, run_scenarios
 from peerupgrade.lab.loadtest.scenarios import SCENARIOS
-from peerupgrade.settings import Settings
 
 _NODES_MIN = 3  # the master, the last node, and one for a fault
 
@@ -49,10 +50,11 @@ def scenario_names(given: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(names)) or ["steady"]
 
 
-def node_settings(config: Path | None, store: str) -> Settings:
-    """Read the settings of the nodes as an agent does, but from a file only if it is named."""
-    options = {"store": store} if store else {}
-    return settings_of(read_configuration(options, str(config or os.devnull)).node)
+def given_settings(config: Path | None, store: str) -> dict[str, object]:
+    """Read the settings that are not at their defaults, from a file only if it is named."""
+    read = read_configuration({"store": store} if store else {}, str(config or os.devnull))
+    defaults = Configuration({}, AgentSettings())
+    return {name: read.value(name) for name in DECLARED if read.value(name) != defaults.value(name)}
 
 
 def run(plan: Plan, reporting: Reporting) -> int:
@@ -62,15 +64,8 @@ def run(plan: Plan, reporting: Reporting) -> int:
     if baseline is not None and reporting.fail_if_slower:
         check_comparable(baseline, plan.scenarios, plan.versions)
     results = plan.empty_results()
-    try:
-        run_with_progress(lambda progress: run_scenarios(plan, results, progress))
-    except KeyboardInterrupt:
-        if not results.scenarios:
-            print_message("no raise had been measured yet, so there are no results")
-        raise
-    finally:
-        if results.scenarios:
-            _show(results, baseline, reporting)
+    show = partial(_show, results, baseline, reporting)
+    run_with_progress(partial(run_scenarios, plan, results), show)
     failed = [
         one.name
         for one in results.scenarios
@@ -97,7 +92,14 @@ def _check(plan: Plan, reporting: Reporting) -> None:
         check_writable(reporting.report)
 
 
-def _show(results: ScenarioResults, baseline: ScenarioResults | None, reporting: Reporting) -> None:
+def _show(
+    results: ScenarioResults, baseline: ScenarioResults | None, reporting: Reporting, cause: str
+) -> None:
+    if not results.scenarios:
+        if cause == INTERRUPTED:  # an error speaks for itself
+            print_message("no raise had been measured yet, so there are no results")
+        return
+    results.cause = cause
     for scenario in results.scenarios:
         limits = (reporting.max_median_ms, reporting.max_p99_ms)
         scenario.judge(*(limit.get(scenario.name, limit.get("")) for limit in limits))

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
@@ -16,9 +18,6 @@ from peerupgrade.cli.options.common import Output, flag
 from peerupgrade.cli.terminal.pictures import check_picture, write_picture
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
 from peerupgrade.errors import ConfigError, ExitCode
-
-if TYPE_CHECKING:
-    from peerupgrade.lab.loadtest.run import LoadTestResult
 
 _NODES = Number(gte=2, lte=20_000)
 _VERSIONS = Number(gte=1, lte=1000)
@@ -151,7 +150,7 @@ def load_test(  # noqa: PLR0913
 
     names = load_scenarios.scenario_names([name for word in scenario or () for name in items(word)])
     machines = hosts_of(host_names, launcher, python) or [THIS_MACHINE]
-    settings = load_scenarios.node_settings(config, store)
+    settings = load_scenarios.given_settings(config, store)
     medians_ms, p99s_ms = _limits(max_median_ms, names), _limits(max_p99_ms, names)
     return load_scenarios.run(
         Plan(names, nodes, versions, processes, machines, settings),
@@ -189,40 +188,28 @@ def _test_stages(
     *,
     as_json: bool,
 ) -> int:
-    """Run the test without scenarios. `size` has the first arguments of `run_load_test`."""
+    """Run the test without scenarios. `size` is that of `run_load_test`."""
+    from peerupgrade.cli.test.load_progress import run_with_progress
     from peerupgrade.lab.loadtest import report
+    from peerupgrade.lab.loadtest.run import LoadTestResult, run_load_test
 
-    def show(result: LoadTestResult) -> LoadTestResult:
+    def show(cause: str) -> None:
+        if not so_far:
+            return
+        so_far[0] = result = replace(so_far[0].judged(*limits), cause=cause)
         if as_json:
             print_value(result)
         else:
             print_table(("STAGE", "MEDIAN"), report.stage_rows(result))
             print("", *report.findings(result), sep="\n")
-        return result
+        if picture is not None and not cause:
+            write_picture(picture, report.picture(result))
 
     if picture is not None:
         check_picture(picture)
     so_far: list[LoadTestResult] = []
-    try:
-        result = show(_run_with_progress(size, so_far, as_json).judged(*limits))
-    except KeyboardInterrupt:
-        if so_far:
-            show(so_far[0].judged(*limits))
-        raise
-    if picture is not None:
-        write_picture(picture, report.picture(result))
-    for sentence in result.exceeded:
-        print_message(sentence)
-    return ExitCode.NOT_SETTLED if result.exceeded else ExitCode.OK
-
-
-def _run_with_progress(
-    size: tuple[str, int, int, int], so_far: list[LoadTestResult], as_json: bool
-) -> LoadTestResult:
-    from peerupgrade.cli.test.load_progress import run_with_progress
-    from peerupgrade.lab.loadtest.run import run_load_test
-
     # Existing scripts may read both streams as JSON.
-    return run_with_progress(
-        lambda progress: run_load_test(*size, progress, so_far=so_far), in_pipes=not as_json
-    )
+    run_with_progress(partial(run_load_test, size, so_far), show, in_pipes=not as_json)
+    for sentence in so_far[0].exceeded:
+        print_message(sentence)
+    return ExitCode.NOT_SETTLED if so_far[0].exceeded else ExitCode.OK

@@ -13,11 +13,11 @@ from typing import Any
 
 from peerupgrade.errors import UnavailableError
 from peerupgrade.lab.loadtest.processes import Marks, WorkerProcess, ask_all, shared, workers
-from peerupgrade.lab.loadtest.store import StorePlace
+from peerupgrade.lab.loadtest.store import OUTAGE_S, StorePlace
 
 ALONE_MAX = 20  # up to this size, each node has its own process
 PROCESSES = 2
-_FORMED_S, _FORMED_EACH_S, _GOSSIPING_EACH_S = 60.0, 0.1, 1.0
+_FORMED_EACH_S, _GOSSIPING_EACH_S = 0.1, 1.0
 _POLL_S = 0.1
 _RAISE_S = 15.0
 _POLLS_PER_CHECK = 10
@@ -60,6 +60,11 @@ class Crowd:
         """How long a raise may take, which allows for two elections and for a lease to end."""
         waits_s = 2 * self.formed_with.get("lock_ttl_s", 0) + self.formed_with.get("lease_s", 0)
         return float(_RAISE_S + waits_s + _FORMED_EACH_S * len(self.names))
+
+    @property
+    def recovery_s(self) -> float:
+        """How much longer anything may take if the store restarts or fails over."""
+        return float(OUTAGE_S + self.formed_with.get("quarantine_s", 0) + self.patience_s)
 
     @property
     def clock_error_s(self) -> float:
@@ -174,7 +179,7 @@ class Crowd:
         """
         each_s = _GOSSIPING_EACH_S if self.gossips else _FORMED_EACH_S
         try:
-            async with asyncio.timeout(_FORMED_S + each_s * len(self.names)):
+            async with asyncio.timeout(self.recovery_s + each_s * len(self.names)):
                 yield
         except TimeoutError:
             silent = (f"{one.names[0]} on {one.host}" for one in self.workers if one.owes_answer)
@@ -239,4 +244,5 @@ async def form(crowd: Crowd, **settings: Any) -> str:
             *(begin(crowd, worker, worker.names, cluster, **settings) for worker in crowd.workers)
         )
     await crowd.all_operate("1.0")
+    await crowd.ask("endure_outages")
     return cluster

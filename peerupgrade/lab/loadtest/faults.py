@@ -31,6 +31,7 @@ from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MemberMessage,
     RecordChanged,
+    StoreUnverified,
     Subscribed,
 )
 from peerupgrade.core.messages.inputs import BroadcastReceived, Resign
@@ -38,6 +39,7 @@ from peerupgrade.core.messages.replies import Done, Failed, Reply
 from peerupgrade.core.messages.requests import Attach, Commit, Request
 from peerupgrade.errors import UnavailableError
 from peerupgrade.lab.loadtest.marks import NOTES, BusFilter, StoreFilter, noted
+from peerupgrade.lab.loadtest.processes import hear_from_command
 from peerupgrade.lab.loadtest.worker import NodeWorker, run_nodes
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node, internals_of
@@ -91,8 +93,9 @@ class _FaultyStore(StoreFilter):
             return Failed("the test has cut this node off")
         view = self._internals.membership.view if isinstance(request, Attach) else None
         if view is not None and view.record is None:
-            # The test has lost this worker, and has cleaned up. The node would restore the keys.
-            os._exit(1)
+            # The store has restarted empty, or else the command has lost this worker and has
+            # cleaned up. Only in the first case may the node restore the keys.
+            await hear_from_command()
         if faults.last_step and isinstance(request, Commit):
             # The worst case is a raise that needs the next master, as one with hooks does.
             request = structs.replace(request, raise_ahead=None)
@@ -116,6 +119,8 @@ class _FaultyBus(BusFilter):
             for name, other in _FAULTS.items():  # they all share this event loop
                 other.block_s = 0.0
                 _strike(name)
+        if faults.is_cut and isinstance(message, Subscribed | StoreUnverified):
+            faults.is_cut = False  # after a real outage, the raise needs this node again
         if not faults.is_cut or isinstance(message, MemberMessage):
             receive(message)
 

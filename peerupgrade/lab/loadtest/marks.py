@@ -19,8 +19,8 @@ from peerupgrade.core.messages.broadcasts import (
     RecordChanged,
 )
 from peerupgrade.core.messages.effects import PersistedState
-from peerupgrade.core.messages.replies import Admitted, Claimed, Done, Failed, Reply
-from peerupgrade.core.messages.requests import Admit, Commit, Report, Request
+from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Done, Failed, Reply
+from peerupgrade.core.messages.requests import Admit, Attach, Commit, Report, Request
 from peerupgrade.core.model.versions import Version
 from peerupgrade.lab.loadtest.store import is_in_memory
 from peerupgrade.runtime.driving.disk_writer import DirectWriter
@@ -97,6 +97,14 @@ class NotedStore(StoreFilter):
                 reply = await self._store.call(request)
                 if isinstance(reply, Admitted):
                     notes.mark(installed, "admitted")
+                    notes.admitted_s = time.monotonic()
+            case Attach(member=member):  # after an outage, it replaces an admission or a report
+                self._installed = member.installed
+                notes.mark(member.installed, "asked")
+                reply = await self._store.call(request)
+                if isinstance(reply, Attached):
+                    notes.mark(member.installed, "admitted")
+                    notes.mark(member.operating, "confirmed")
                     notes.admitted_s = time.monotonic()
             case Commit(record=record, kind=kind):
                 notes.mark(record.floor, f"asks for {kind}")

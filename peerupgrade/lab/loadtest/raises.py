@@ -53,11 +53,13 @@ async def one_raise(crowd: Crowd, version: str) -> dict[str, float]:
         same start, and ends when all nodes have confirmed their switch. `broadcast` is the part of
         `raise` after the store was asked to raise the acting version. Each `stage_...`
         is the time that one stage of the switch adds, such as the writes to disk. `cpu` and
-        `store_cpu` are the CPU time of all nodes and of the store.
+        `store_cpu` are the CPU time of all nodes and of the store. `outage` is there only if the
+        store was unusable for some time.
     """
     seen = (await upgrade(crowd, version, Scenario(), leads=False)).checked()
     store_cpu_s = seen.store[1].cpu_s - seen.store[0].cpu_s if seen.store else 0.0
-    return _stages(seen.marks, crowd.names[-1]) | {"cpu": seen.cpu_s, "store_cpu": store_cpu_s}
+    took_s = _stages(seen.marks, crowd.names[-1]) | {"cpu": seen.cpu_s, "store_cpu": store_cpu_s}
+    return took_s | {"outage": seen.outage_s} if seen.outage_s else took_s
 
 
 def _stages(marks: Marks, last: str) -> dict[str, float]:
@@ -67,9 +69,9 @@ def _stages(marks: Marks, last: str) -> dict[str, float]:
         for stage in STAGES
         if stage.mark
     }
-    reached_s["store"] = marks[last]["admitted"]
+    reached_s["store"] = marks[last].get("admitted", began_s)
     reached_s["floor"] = committing_s = decided_s(marks)
-    reached_s["commit"] = min(one["received"] for one in marks.values() if "received" in one)
+    reached_s["commit"] = min(one.get("received", one["called"]) for one in marks.values())
     done_s = reached_s["callback"]
     durations_s = {"raise": done_s - began_s, "broadcast": done_s - committing_s}
     durations_s["confirmed"] = reached_s["confirm"] - began_s
@@ -81,11 +83,11 @@ def _stages(marks: Marks, last: str) -> dict[str, float]:
 
 
 def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
-    """Return the time at which the last node recorded the event `what`.
+    """Return the time at which the last node recorded the event `what`, or 0 if none did.
 
     `marks` has one mapping for each node, from the name of an event to its time.
     """
-    return max(of_node[what] for of_node in marks if what in of_node)
+    return max(of_node.get(what, 0.0) for of_node in marks)
 
 
 async def start_bare(crowd: Crowd) -> None:

@@ -9,6 +9,7 @@ from html import escape
 from peerupgrade.lab.loadtest.crowd import ALONE_MAX
 from peerupgrade.lab.loadtest.raises import STAGES, RaiseStage
 from peerupgrade.lab.loadtest.run import LoadTestResult
+from peerupgrade.lab.loadtest.summary import ANONYMOUS, incomplete, outage
 
 _BUSY = 0.7
 _ROUND_TRIPS = 4  # of a raise with its confirmation, or of one that the master cannot send ahead
@@ -36,13 +37,18 @@ def findings(result: LoadTestResult) -> Iterator[str]:
         f"A minimal program without any checks needs {_duration(limit_ms)} for the same switch, on"
         " the same store and machine."
     )
-    yield f"{_conditions(result)} They had no gossip and no faults; for those, add --scenario all."
+    yield f"{_conditions(result)} For gossip, restarts and faults, add --scenario all."
     if result.nodes_max:
         yield (
             f"The store has connections and memory for about {_rounded(result.nodes_max)} nodes;"
             f" each needs up to {result.connections_per_node} connections."
         )
-    yield _advice(result)
+    for at, outage_ms in enumerate(result.store_outage_ms):
+        if outage_ms:
+            yield f"Note that {outage(f'1.{at + 1}', outage_ms, result.raise_ms[at])}"
+    yield ANONYMOUS if result.is_store_anonymous else _advice(result)
+    if result.cause:
+        yield incomplete(result.cause)
 
 
 def _conditions(result: LoadTestResult) -> str:

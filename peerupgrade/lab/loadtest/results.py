@@ -60,6 +60,10 @@ class Raise:
         struck: The nodes that the scenario's fault has hit.
         busy_ms: The longest time that one of the test's processes computed, or waited for a
             processor, until its nodes had switched.
+        store_outage_ms: For how long the store was unreachable or unverified, since the previous
+            raise had ended.
+        elected_ms, returned_ms: When a killed master had a successor, and when the test had
+            started it again.
     """
 
     version: str
@@ -67,6 +71,9 @@ class Raise:
     struck: Sequence[str]
     busy_ms: float
     store: StoreLoad | None
+    store_outage_ms: float = 0.0
+    elected_ms: float | None = None
+    returned_ms: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +141,8 @@ class Conditions:
         round_trip_ms: The time of a PING from the machine of the command to the store.
         clock_offsets_ms: How far the monotonic clock of each host was ahead of the command's.
         clock_error_ms: The most by which the remaining offsets can have changed a time.
+        other_settings: The names of the user's settings that the test has replaced or ignored.
+        adds_gossip: Whether nodes with the user's settings would not gossip between machines.
     """
 
     release: str
@@ -147,17 +156,21 @@ class Conditions:
     round_trip_ms: float = 0.0
     clock_offsets_ms: dict[str, float] = field(default_factory=dict)
     clock_error_ms: float = 0.0
+    other_settings: Sequence[str] = ()
+    adds_gossip: bool = False
+    is_store_anonymous: bool = False
 
 
 @dataclass(slots=True)
 class ScenarioResults:
-    """The results of a run. `is_complete` is false if it was interrupted, or has lost a worker.
+    """The results of a run. If it ended early, `is_complete` is false, and `cause` says why.
 
     `warnings` are those of `peerupgrade doctor` about the user's servers.
     """
 
     conditions: Conditions
     is_complete: bool = False
+    cause: str = ""
     warnings: list[str] = field(default_factory=list)
     store_at_rest: StoreLoad | None = None
     scenarios: list[ScenarioResult] = field(default_factory=list)

@@ -7,11 +7,13 @@ import os
 import statistics
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TypeAlias
 
-from peerupgrade.lab.loadtest.crowd import ALONE_MAX, form, gathered
+from peerupgrade.errors import UnavailableError
+from peerupgrade.lab.loadtest.crowd import ALONE_MAX, Crowd, form, gathered
 from peerupgrade.lab.loadtest.raises import STAGES, bare_raise, one_raise, start_bare
 from peerupgrade.lab.loadtest.results import Times, exceeded
 from peerupgrade.lab.loadtest.store import StoreFacts, is_in_memory, store_place
@@ -46,6 +48,8 @@ class LoadTestResult:
         median_ms, p99_ms: The median and the 99th percentile of `raise_ms`.
         unmeasured: The stages that ended before the previous one, so that their time is given as 0.
         exceeded: A sentence for each of the caller's limits that was exceeded.
+        store_outage_ms: For how long the store was unreachable or unverified in each upgrade.
+        cause: Why the test ended early, if it did.
     """
 
     nodes: int
@@ -65,6 +69,9 @@ class LoadTestResult:
     p99_ms: float = 0.0
     unmeasured: Sequence[str] = ()
     exceeded: Sequence[str] = ()
+    store_outage_ms: Sequence[float] = ()
+    is_store_anonymous: bool = False
+    cause: str = ""
 
     def judged(self, max_median_ms: float | None, max_p99_ms: float | None) -> LoadTestResult:
         """Return the result with its overall figures, compared with the limits that are given."""
@@ -80,60 +87,68 @@ class LoadTestResult:
 
 
 async def run_load_test(
-    store: str,
-    nodes: int,
-    versions: int,
-    processes: int,
-    progress: Progress,
-    *,
+    size: tuple[str, int, int, int],
     so_far: list[LoadTestResult],
-) -> LoadTestResult:
-    """Measure how fast real nodes switch versions, then delete the test's keys from the store.
+    progress: Progress,
+    cleanup: AsyncExitStack,
+) -> None:
+    """Measure how fast real nodes switch versions.
 
     Args:
-        store: The URL of the store, or "" for a new server on this machine.
-        nodes: The number of nodes.
-        versions: The number of versions that the nodes switch to.
-        processes: The number of processes that share the nodes.
-        progress: Is called regularly with the current activity and the fraction of the test that is
-            done.
-        so_far: Gets the result after each switch, in case the test is interrupted.
+        size: The URL of the store, or "" for a new server on this machine, and the numbers of
+            nodes, of versions, and of the processes that share the nodes.
+        so_far: Gets the result after each switch, in case the test ends early.
+        progress: Is told of each step.
+        cleanup: Ends the workers and deletes the keys, once the caller has shown the result.
 
     Raises:
         UnavailableError, ConfigError: The store cannot be used.
         RuntimeError: The nodes did not form a cluster or switch in time.
     """
+    store, nodes, versions, processes = size
     raises: list[Mapping[str, float]] = []
     limits_ms: list[float] = []
-    async with store_place(store, on_disk=nodes <= ALONE_MAX) as place:
-        before, round_trip_s = await place.facts(), await place.round_trip_s()
-        wait_s = await place.no_master_s(_LOCK_TTL_S)
-        if wait_s:
-            progress(f"waiting {wait_s:.0f} s, because the store has just started", 0.0)
-            await asyncio.sleep(wait_s)
-        progress(f"starting {nodes} nodes", 0.0)
-        async with gathered(place, nodes, processes) as crowd:
-            began_s = time.monotonic()
-            await form(crowd, lock_ttl_s=_LOCK_TTL_S)
-            facts = partial(
-                LoadTestResult,
-                nodes=nodes,
-                processes=len(crowd.workers),
-                formed_s=time.monotonic() - began_s,
-                round_trip_ms=round_trip_s * 1000,
-                connections_per_node=_CONNECTIONS_PER_NODE,
-                nodes_max=_nodes_max(before, await place.facts(), nodes),
-                state_in_memory=is_in_memory(place.home),
-            )
-            await start_bare(crowd)
-            for number in range(versions):
-                share = _FORMING + (1 - _FORMING) * number / versions
-                progress(f"switching to version {number + 1} of {versions}", share)
-                raises.append(await one_raise(crowd, f"1.{number + 1}"))
-                limits_ms.append(await bare_raise(crowd) * 1000)
-                so_far[:] = [_with_raises(facts, raises, limits_ms)]
-        progress("deleting the keys of the test", 1.0)
-    return so_far[0]
+    place = await cleanup.enter_async_context(store_place(store, on_disk=nodes <= ALONE_MAX))
+    before, round_trip_s = await place.facts(), await place.round_trip_s()
+    wait_s = await place.no_master_s(_LOCK_TTL_S)
+    if wait_s:
+        progress(f"waiting {wait_s:.0f} s, because the store has just started", 0.0)
+        await asyncio.sleep(wait_s)
+    progress(f"starting {nodes} nodes", 0.0)
+    crowd = await cleanup.enter_async_context(gathered(place, nodes, processes))
+    began_s = time.monotonic()
+    await form(crowd, lock_ttl_s=_LOCK_TTL_S)
+    facts = partial(
+        LoadTestResult,
+        nodes=nodes,
+        processes=len(crowd.workers),
+        formed_s=time.monotonic() - began_s,
+        round_trip_ms=round_trip_s * 1000,
+        connections_per_node=_CONNECTIONS_PER_NODE,
+        nodes_max=_nodes_max(before, await place.facts(), nodes),
+        state_in_memory=is_in_memory(place.home),
+        is_store_anonymous=await crowd.workers[0].ask("is_store_anonymous"),
+    )
+    await start_bare(crowd)
+    for number in range(versions):
+        share = _FORMING + (1 - _FORMING) * number / versions
+        progress(f"switching to version {number + 1} of {versions}", share)
+        raises.append(await one_raise(crowd, f"1.{number + 1}"))
+        limits_ms.append(await _bare_raise(crowd) * 1000)
+        so_far[:] = [_with_raises(facts, raises, limits_ms)]
+
+
+async def _bare_raise(crowd: Crowd) -> float:
+    """Switch the bare nodes. They cannot reconnect, so an outage of the store needs new ones."""
+    with suppress(UnavailableError):
+        return await bare_raise(crowd)
+    async with crowd.limit("reached the store"):
+        while True:
+            await asyncio.sleep(1.0)
+            await crowd.ask("check")
+            with suppress(UnavailableError):
+                await start_bare(crowd)
+                return await bare_raise(crowd)
 
 
 def _with_raises(
@@ -141,12 +156,13 @@ def _with_raises(
     raises: Sequence[Mapping[str, float]],
     limits_ms: Sequence[float],
 ) -> LoadTestResult:
-    medians = {name: statistics.median(measured[name] for measured in raises) for name in raises[0]}
+    medians = {name: statistics.median(one.get(name, 0) for one in raises) for name in raises[0]}
     stages_ms = {stage.name: medians[f"stage_{stage.name}"] * 1000 for stage in STAGES}
     took_s = sum(stages_ms.values()) / 1000
     return facts(
         raise_ms=[measured["raise"] * 1000 for measured in raises],
         limit_ms=list(limits_ms),
+        store_outage_ms=[measured.get("outage", 0) * 1000 for measured in raises],
         stages_ms=stages_ms,
         busy_share=min(1.0, medians["cpu"] / took_s / (os.cpu_count() or 1)),
         store_busy_share=min(1.0, medians["store_cpu"] / took_s),

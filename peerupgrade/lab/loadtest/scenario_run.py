@@ -27,28 +27,34 @@ from peerupgrade.lab.loadtest.scenarios import SCENARIOS, Scenario
 from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace, is_in_memory, store_place
 from peerupgrade.lab.loadtest.upgrade import Upgrade, upgrade
 from peerupgrade.runtime.resources.connections import place_of
-from peerupgrade.settings import Settings
+from peerupgrade.settings import Settings, is_loopback, split_address
 
 WORKER = "peerupgrade.lab.loadtest.faults"
 # The user's settings that apply. Any other one names a node, its program or its real cluster, or
 # would make each raise wait on purpose.
 _TAKEN = (
     *("lock_servers", "lock_ttl_s", "lease_s", "guard_max_s", "min_replicas", "keyring"),
-    "gossip_between_machines",
+    *("gossip_between_machines", "quarantine_s"),
 )
 _REST_S = 5.0  # in this time, every node checks in once
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to run. `processes` is the number on each host."""
+    """What to run. `processes` is the number on each host, and `given` has the user's settings."""
 
     scenarios: Sequence[str]
     nodes: int
     versions: int
     processes: int
     hosts: Sequence[Host]
-    settings: Settings
+    given: Mapping[str, Any]
+
+    @property
+    def settings(self) -> Settings:
+        """The part of the user's settings that applies. Raises `ConfigError` if it is wrong."""
+        names = self.given.keys() & {"store", "ephemeral", *_TAKEN}
+        return Settings(name="any", installed="1.0", **{name: self.given[name] for name in names})
 
     @property
     def node_settings(self) -> dict[str, Any]:
@@ -62,6 +68,11 @@ class Plan:
         """Return the results before anything was measured."""
         shown = {name: str(self.node_settings[name]) for name in _TAKEN}
         shown["lock_servers"] = " ".join(map(place_of, self.settings.lock_servers))
+        ours = self.node_settings | {"store": self.settings.store, "bake_s": 0}
+        theirs = {name: getattr(self.settings, name) for name in ("gossip", "bake_s", *_TAKEN)}
+        theirs |= {name: value for name, value in self.given.items() if name not in _TAKEN}
+        gossip = self.settings.gossip if theirs["gossip"] == "auto" else theirs["gossip"]
+        is_local = not gossip or is_loopback(split_address(gossip)[0])
         conditions = Conditions(
             release=__version__,
             began=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()),
@@ -70,18 +81,18 @@ class Plan:
             hosts=[host.name for host in self.hosts if host.name],
             store=place_of(self.settings.store),
             settings={name: text for name, text in shown.items() if text},
+            other_settings=sorted(name for name in theirs if theirs[name] != ours.get(name)),
+            adds_gossip=bool(self.given) and is_local,
         )
         return ScenarioResults(conditions)
 
 
-def settings_of(given: Mapping[str, Any]) -> Settings:
-    """Return the part of a user's settings that a load test applies, or raise `ConfigError`."""
-    taken = {name: given[name] for name in ("store", "ephemeral", *_TAKEN) if name in given}
-    return Settings(name="any", installed="1.0", **taken)
-
-
-async def run_scenarios(plan: Plan, results: ScenarioResults, progress: Progress) -> None:
+async def run_scenarios(
+    plan: Plan, results: ScenarioResults, progress: Progress, cleanup: AsyncExitStack
+) -> None:
     """Run a plan, and add each measurement to `results` at once, in case the run ends early.
+
+    The caller closes `cleanup` once it has shown the results.
 
     Raises:
         UnavailableError, ConfigError: A host or a server cannot be used.
@@ -89,22 +100,28 @@ async def run_scenarios(plan: Plan, results: ScenarioResults, progress: Progress
     """
     progress("checking the hosts and the store", 0.0)
     await check_hosts(plan.hosts)
-    async with AsyncExitStack() as stack:
-        on_disk = plan.nodes <= ALONE_MAX * len(plan.hosts)
-        place = await stack.enter_async_context(store_place(plan.settings.store, on_disk=on_disk))
-        for url in plan.settings.lock_servers:
-            await replace(place, url=url).check_writes()
-            stack.push_async_callback(replace(place, url=url).clean)
-        results.conditions.state_in_memory = is_in_memory(place.home)
-        results.conditions.round_trip_ms = await place.round_trip_s() * 1000
-        for name in plan.scenarios:
-            await _run_scenario(plan, place, SCENARIOS[name](), results, progress)
-        progress("deleting the keys of the test", 1.0)
+    on_disk = plan.nodes <= ALONE_MAX * len(plan.hosts)
+    place = await cleanup.enter_async_context(store_place(plan.settings.store, on_disk=on_disk))
+    for url in plan.settings.lock_servers:
+        await replace(place, url=url).check_writes()
+        cleanup.push_async_callback(replace(place, url=url).clean)
+    results.conditions.state_in_memory = is_in_memory(place.home)
+    results.conditions.round_trip_ms = await place.round_trip_s() * 1000
+    running = await cleanup.enter_async_context(AsyncExitStack())
+    for name in plan.scenarios:
+        await running.aclose()  # the workers of the previous scenario
+        await _run_scenario(plan, place, SCENARIOS[name](), results, progress, running=running)
     results.is_complete = True
 
 
 async def _run_scenario(
-    plan: Plan, place: StorePlace, scenario: Scenario, results: ScenarioResults, progress: Progress
+    plan: Plan,
+    place: StorePlace,
+    scenario: Scenario,
+    results: ScenarioResults,
+    progress: Progress,
+    *,
+    running: AsyncExitStack,
 ) -> None:
     def tell(doing: str, step: int) -> None:
         done = plan.scenarios.index(scenario.name) + step / (plan.versions + 1)
@@ -113,27 +130,30 @@ async def _run_scenario(
     tell(f"starting {plan.nodes:,} nodes", 0)
     names, apart = [f"n{number:04}" for number in range(plan.nodes)], scenario.apart(plan.nodes)
     shares = [names[:apart], *shared(names[apart:], plan.processes * len(plan.hosts))]
-    async with workers(WORKER, shares, plan.hosts) as made:
-        crowd, result = Crowd(names, made, place), ScenarioResult(scenario.name)
-        # With an HTTP interface, the user's other commands would find these nodes.
-        await form(crowd, whole=True, listen="", **plan.node_settings)
-        tell("waiting until they have found each other by gossip", 0)
-        await crowd.gossip_agrees()
-        if not results.scenarios:
-            if place.server is None:
-                results.warnings = await made[-1].ask("doctor")
-            tell("measuring the store at rest", 0)
-            results.store_at_rest = await _at_rest(place)
-        for number in range(1, plan.versions + 1):
-            tell(f"upgrade {number} of {plan.versions}", number)
-            seen = await upgrade(crowd, f"1.{number}", scenario)
-            if not result.raises:
-                results.scenarios.append(result)
-            result.add(_raise_of(crowd, f"1.{number}", seen, results.store_at_rest))
-            _note_clocks(crowd, results.conditions)
-            if seen.violations:
-                result.violations = seen.violations
-                return
+    made = await running.enter_async_context(workers(WORKER, shares, plan.hosts))
+    crowd, result = Crowd(names, made, place), ScenarioResult(scenario.name)
+    if results.scenarios:
+        await crowd.ask("endure_outages")
+    # With an HTTP interface, the user's other commands would find these nodes.
+    await form(crowd, whole=True, listen="", start_timeout_s=0, **plan.node_settings)
+    tell("waiting until they have found each other by gossip", 0)
+    await crowd.gossip_agrees()
+    if not results.scenarios:
+        if place.server is None:
+            results.warnings = await made[-1].ask("doctor")
+            results.conditions.is_store_anonymous = await made[-1].ask("is_store_anonymous")
+        tell("measuring the store at rest", 0)
+        results.store_at_rest = await _at_rest(place)
+    for number in range(1, plan.versions + 1):
+        tell(f"upgrade {number} of {plan.versions}", number)
+        seen = await upgrade(crowd, f"1.{number}", scenario)
+        if not result.raises:
+            results.scenarios.append(result)
+        result.add(_raise_of(crowd, f"1.{number}", seen, results.store_at_rest))
+        _note_clocks(crowd, results.conditions)
+        if seen.violations:
+            result.violations = seen.violations
+            return
 
 
 def _raise_of(crowd: Crowd, version: str, seen: Upgrade, rest: StoreLoad | None) -> Raise:
@@ -143,13 +163,15 @@ def _raise_of(crowd: Crowd, version: str, seen: Upgrade, rest: StoreLoad | None)
             for name in crowd.names
             if moment in seen.marks[name]
         }
-        for moment in MOMENTS
+        for moment in (*MOMENTS, "elected", "returned")
     }
+    elected_ms, returned_ms = (times_ms.pop(m).get(crowd.names[0]) for m in ("elected", "returned"))
     struck = sorted(name for name, marks in seen.marks.items() if "struck" in marks)
     took_s, store = max(times_ms["confirmed"].values(), default=0.0) / 1000, None
     if seen.store is not None and rest is not None and took_s > 0:
         store = _in_raise(_load(*seen.store), rest, took_s)
-    return Raise(version, times_ms, struck, round(seen.busy_s * 1000, 2), store)
+    busy_ms, outage_ms = round(seen.busy_s * 1000, 2), round(seen.outage_s * 1000, 2)
+    return Raise(version, times_ms, struck, busy_ms, store, outage_ms, elected_ms, returned_ms)
 
 
 def _note_clocks(crowd: Crowd, conditions: Conditions) -> None:

@@ -73,7 +73,8 @@ class MasterLast(Scenario):
 class MasterKilled(Scenario):
     """The master fails after it has committed `step`, or before the raise if that is empty.
 
-    No raise passes a member that is down, so the process is started again, as a supervisor would.
+    A raise waits for a member that is down until its lease ends, and by default it has none. So
+    the process is started again, as a supervisor would.
     """
 
     name = "master-killed"
@@ -112,12 +113,22 @@ class MasterKilled(Scenario):
         await worker.process.wait()
         await worker.start()
         await worker.compare_clocks()
+        await worker.ask("endure_outages")
         await worker.ask("expect", last=crowd.names[-1], version=version)
         await begin(crowd, worker, worker.names, **crowd.formed_with, installed=version)
 
-    async def finish(self, crowd: Crowd, _version: str) -> Marks:
-        """Return the moment of the failure, which the process could not keep."""
-        return {} if self.failed_s is None else {crowd.names[0]: {"struck": self.failed_s}}
+    async def finish(self, crowd: Crowd, version: str) -> Marks:
+        """Return when the master failed, when the next one was elected, and when it was back."""
+        if self.failed_s is None:
+            return {}
+        shares = zip(crowd.workers, await crowd.ask("masters"), strict=True)
+        claims_s = [at - one.offset_s for one, share in shares for at in share.values() if at]
+        marks = {
+            "struck": self.failed_s,
+            "elected": min((at_s for at_s in claims_s if at_s > self.failed_s), default=None),
+            "returned": (await crowd.marks(version))[crowd.names[0]].get("admitted"),
+        }
+        return {crowd.names[0]: {what: at_s for what, at_s in marks.items() if at_s}}
 
 
 @dataclass
@@ -183,7 +194,7 @@ class Churn(Scenario):
     async def finish(self, crowd: Crowd, version: str) -> Marks:
         """End the churn, and return the marks of the visitors."""
         worker = crowd.workers[0]
-        visitors = await worker.ask("end_churn", version=version, within_s=crowd.patience_s)
+        visitors = await worker.ask("end_churn", version=version, within_s=crowd.recovery_s)
         for marks in visitors.values():
             marks["struck"] = marks["admitted"]
         return worker.on_own_clock(visitors)

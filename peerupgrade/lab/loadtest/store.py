@@ -17,7 +17,7 @@ from secrets import randbits, token_hex
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.connection import StoreConnection
-from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
+from peerupgrade.adapters.redis.errors import CONNECTION_ERRORS, redis_errors
 from peerupgrade.adapters.redis.keys import Keys, slot_of
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
@@ -27,6 +27,7 @@ from peerupgrade.errors import PeerUpgradeError
 
 _log = logging.getLogger(__name__)
 
+OUTAGE_S = 60.0  # a test that has begun waits so long for its store; Sentinels wait 30 s by default
 _CONNECTIONS_MAX = 20_000
 _PINGS = 9
 _SECTIONS = ("clients", "memory", "cpu", "stats")
@@ -84,12 +85,14 @@ class StorePlace:
         home: The directory for the state of the nodes.
         server: The server that the test has started, or None for an existing store.
         mark: The prefix of the names of all clusters of this test.
+        clusters: The names of those clusters.
     """
 
     url: str
     home: Path
     server: EmbeddedServer | None
     mark: str = field(default_factory=lambda: f"load-{token_hex(4)}")
+    clusters: list[str] = field(default_factory=list)
 
     def new_cluster(self) -> str:
         """Return a new, unique cluster name for the load test.
@@ -99,7 +102,8 @@ class StorePlace:
         """
         slot = slot_of(self.mark)
         names = (f"{self.mark}-{number:x}" for number in count(randbits(32)))
-        return next(name for name in names if slot_of(name) == slot)
+        self.clusters.append(next(name for name in names if slot_of(name) == slot))
+        return self.clusters[-1]
 
     def _link(self) -> RedisLink:
         url, slot_key = parse_store_url(self.url), Keys(self.mark).record
@@ -161,15 +165,19 @@ class StorePlace:
 
     @asynccontextmanager
     async def meter(self) -> AsyncIterator[Callable[[], Awaitable[StoreFacts | None]]]:
-        """Yield a function that reads the facts, or None if the store does not show them.
+        """Yield a function that reads the facts, or None if the store is down or hides them.
 
         It keeps one connection, and leaves its own readings out of the counts.
         """
         own_commands = own_bytes = 0
+        connection, stack = None, AsyncExitStack()
 
         async def read() -> StoreFacts | None:
-            nonlocal own_commands, own_bytes
-            with suppress(ReplyError, OSError, KeyError):
+            nonlocal own_commands, own_bytes, connection
+            with suppress(*CONNECTION_ERRORS, PeerUpgradeError, KeyError):
+                if connection is None:
+                    connection = await self._link().connect()
+                    stack.push_async_callback(connection.aclose)
                 text = await _info(connection)
                 facts = _facts(text)
                 commands, size = facts.commands - own_commands, facts.bytes - own_bytes
@@ -178,7 +186,7 @@ class StorePlace:
                 return replace(facts, commands=commands, bytes=size, connections=others)
             return None
 
-        async with aclosing(await self._link().connect()) as connection:
+        async with stack:
             yield read
 
     async def sent_bytes(self) -> int:
@@ -188,28 +196,33 @@ class StorePlace:
         return int(text.partition("total_net_output_bytes:")[2].split()[0])
 
     async def clean(self) -> None:
-        """Delete all keys of the load test from the store, or log which ones are left."""
-        pattern = f"pu:{{{self.mark}*"
-        for tries_left in reversed(range(_CLEAN_TRIES)):  # a failover may have ended the test
-            try:
-                await self._delete(pattern)
-            except PeerUpgradeError as error:
-                if tries_left:
-                    await asyncio.sleep(1.0)
-                    continue
-                left = "the keys '%s' are left in the store; delete them later: %s"
-                _log.warning(left, pattern, error.message)
-            return
+        """Delete all keys of the load test from the store, or log which ones are left.
 
-    async def _delete(self, pattern: str) -> None:
-        cursor = "0"
-        async with self.connection("delete the keys of the test") as connection:
-            while True:
-                cursor, keys = await connection.ask("SCAN", cursor, "MATCH", pattern, "COUNT", 1000)
-                if keys:
-                    await connection.ask("UNLINK", *keys)
-                if cursor == "0":
-                    return
+        They are deleted by name, because a scan would visit the keys of all other applications.
+        """
+        names: list[str] = []
+        for keys in map(Keys, (self.mark, *self.clusters)):
+            names += (*keys.kinds, keys.ahead, keys.writers, keys.probe)
+        problem = f"{parse_store_url(self.url)} has not answered"
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_TIMEOUT_S):
+                    for _ in range(_CLEAN_TRIES):
+                        if not (problem := await self._delete(names)):
+                            return
+                        await asyncio.sleep(1.0)
+        finally:  # also after a signal
+            if problem:
+                left = "the keys 'pu:{%s*' are left in the store; delete them later: %s"
+                _log.warning(left, self.mark, problem)
+
+    async def _delete(self, names: list[str]) -> str:
+        try:
+            async with self.connection("delete the keys of the test") as connection:
+                await connection.ask("UNLINK", *names)
+        except PeerUpgradeError as error:
+            return error.message
+        return ""
 
 
 async def _info(connection: StoreConnection) -> str:

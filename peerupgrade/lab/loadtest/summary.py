@@ -5,7 +5,7 @@ from __future__ import annotations
 import statistics
 from collections.abc import Iterator, Sequence
 from dataclasses import astuple
-from math import ceil, floor, log10
+from math import ceil, floor, inf, log10
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.lab.loadtest.results import (
@@ -14,10 +14,15 @@ from peerupgrade.lab.loadtest.results import (
     ScenarioResults,
     StoreLoad,
 )
-from peerupgrade.lab.loadtest.scenarios import SCENARIOS
+from peerupgrade.lab.loadtest.scenarios import SCENARIOS, LostBroadcast
 
 TITLE = "Milliseconds from the upgrade of the last node, for every node in every raise"
 HEADINGS = ("scenario", "until", "median", "p90", "p99", "max", "samples")
+ANONYMOUS = (
+    "The store hides its identity, because scripts cannot use INFO. So each raise waits on purpose"
+    " for six seconds, or for a longer lease_s, in which the nodes would notice a failover."
+)
+_TOLD = ("slower", "faster")
 _UNCOMPARED = ("began", "round trip to the store")
 
 
@@ -102,22 +107,62 @@ def histogram(results: ScenarioResults, blocks: str = " ▁▂▃▄▅▆▇█
 def verdicts(results: ScenarioResults) -> Iterator[str]:
     """Yield what the checks have seen in each scenario."""
     if not results.is_complete:
-        yield "INCOMPLETE: the test ended early. This is only what it had measured by then."
+        yield incomplete(results.cause)
     for scenario in results.scenarios:
         if scenario.violations:
             yield f"{scenario.name} FAILED: {' '.join([*scenario.violations, *scenario.exceeded])}"
-            continue
-        seen = f"every node switched in {counted(len(scenario.raises), 'raise')}, and none early."
-        if fault := SCENARIOS[scenario.name].struck:
-            struck = sum(len(one.struck) for one in scenario.raises)
-            seen += f" A node was {fault} {counted(struck, 'time')}."
-        yield " ".join([f"{scenario.name}: {seen}", *scenario.exceeded])
+        else:
+            raises = counted(len(scenario.raises), "raise")
+            seen = f"every node switched in {raises}, and none early."
+            if fault := SCENARIOS[scenario.name].struck:
+                struck = sum(len(one.struck) for one in scenario.raises)
+                seen += f" A node was {fault} {counted(struck, 'time')}."
+            yield " ".join([f"{scenario.name}: {seen}", *scenario.exceeded])
+        yield from (f"{scenario.name}: {text}" for text in _remarks(scenario, results.conditions))
+
+
+def incomplete(cause: str) -> str:
+    """Say that a run has ended early, and why."""
+    return f"INCOMPLETE: the test ended early ({cause}). This is only what it had measured by then."
+
+
+def outage(version: str, outage_ms: float, switched_ms: float) -> str:
+    """Describe a raise that has met a restart or a failover of the store."""
+    return (
+        f"the upgrade to {version} met an outage of the store, such as a restart or a failover. The"
+        f" store was unreachable or unverified for {number_text(outage_ms)} ms, and the slowest"
+        f" node switched {number_text(switched_ms)} ms after the last upgrade."
+    )
+
+
+def _remarks(scenario: ScenarioResult, conditions: Conditions) -> Iterator[str]:
+    for one in scenario.raises:
+        if one.store_outage_ms:
+            slowest_ms = max(one.times_ms["switched"].values(), default=inf)
+            yield outage(one.version, one.store_outage_ms, slowest_ms)
+    elected = [one.elected_ms for one in scenario.raises if one.elected_ms]
+    returned = [one.returned_ms for one in scenario.raises if one.returned_ms]
+    if elected and returned:
+        has_lease = float(conditions.settings["lease_s"])
+        yield (
+            f"the next master was elected after {number_text(statistics.median(elected))} ms, and"
+            f" the killed node was back after {number_text(statistics.median(returned))} ms"
+            " (medians). The second time is only the test's own restart of a process. A raise"
+            " waits for the election, and until the dead node is back"
+            + (" or its lease has ended." if has_lease else "; without lease_s, that has no limit.")
+        )
+    if scenario.name == LostBroadcast.name and conditions.adds_gossip:
+        yield (
+            "this result does not hold for your nodes on several machines. With your settings,"
+            " they do not gossip with each other, so one that has lost the store does not switch."
+            " See gossip_between_machines."
+        )
 
 
 def store_load(results: ScenarioResults) -> Iterator[str]:
     """Yield the load on the store at rest, and in a raise of the first scenario."""
     if results.store_at_rest is None:
-        yield "The load on the store is unknown, because it does not show its counters with INFO."
+        yield "The load on the store is unknown, because it did not answer INFO."
         return
     yield f"The store at rest: {_load_text(results.store_at_rest)}."
     first = results.scenarios[0]
@@ -138,6 +183,15 @@ def _load_text(load: StoreLoad) -> str:
 def caveats(results: ScenarioResults) -> Iterator[str]:
     """Yield what the figures are worth."""
     conditions = results.conditions
+    yield (
+        '"Heard" can come after "switched": the store announces a raise, and gossip holds back its'
+        " news of the last upgrade meanwhile. Only the master of master-last and master-killed"
+        " restarts; all other nodes are told their new version while they run."
+    )
+    if conditions.other_settings:
+        yield f"The test differs from your settings in {', '.join(conditions.other_settings)}."
+    if conditions.is_store_anonymous:
+        yield ANONYMOUS
     for warning in results.warnings:
         yield f"A warning about the {warning}."
     if bound := [one.name for one in results.scenarios if one.is_machine_bound]:
@@ -157,27 +211,29 @@ def caveats(results: ScenarioResults) -> Iterator[str]:
 
 
 def comparison(results: ScenarioResults, baseline: ScenarioResults) -> Iterator[str]:
-    """Yield the differences from a baseline that exceed the noise."""
+    """Yield the medians of both runs, and what their difference means."""
     then, now = (dict(condition_rows(run.conditions)) for run in (baseline, results))
-    for name, value in now.items():
-        if name not in _UNCOMPARED and then.get(name) != value:
-            yield f"The baseline differs in {name}: {then.get(name, 'none')} instead of {value}."
+    for name in now | then:
+        old, new = then.get(name, "none"), now.get(name, "none")
+        if name not in _UNCOMPARED and old != new:
+            yield f"The baseline differs in {name}: {old} instead of {new}."
     for scenario in results.scenarios:
         yield f"{scenario.name} against the baseline: {_differences(scenario)}."
+    if any(d.verdict not in _TOLD for one in results.scenarios for d in one.differences):
+        yield (
+            "These are the medians of the raises. Where the test cannot tell a difference from"
+            " noise, give both runs more --versions, or an idle machine. A difference below a"
+            " quarter, or below 5 ms, never counts."
+        )
 
 
 def _differences(scenario: ScenarioResult) -> str:
-    if not scenario.differences:
-        return "there is nothing to compare with"
-    if scenario.differences[0].verdict == "too few raises":
-        return "there are too few raises to tell a difference from noise"
-    real = [
-        f"the last node {one.moment} after {number_text(one.now_ms)} ms instead of"
-        f" {number_text(one.baseline_ms)} ({one.verdict})"
+    told = "; ".join(
+        f"{one.moment} after {number_text(one.now_ms)} ms instead of {number_text(one.baseline_ms)}"
+        f" ({one.verdict if one.verdict in _TOLD else 'cannot tell'})"
         for one in scenario.differences
-        if one.verdict in ("slower", "faster")
-    ]
-    return "; ".join(real) or "no difference exceeds the noise"
+    )
+    return f"the slowest node {told}" if told else "there is nothing to compare with"
 
 
 def condition_rows(conditions: Conditions) -> Iterator[tuple[str, str]]:

@@ -67,7 +67,7 @@ class BareNodes:
     def __init__(self, store: str, cluster: str, nodes: int) -> None:
         keys = Keys(cluster)
         self._link = RedisLink(parse_store_url(store), timeout_s=_TIMEOUT_S, slot_key=keys.record)
-        self._key, self._channel = f"{keys.record}-bare", f"{keys.record_channel}-bare"
+        self._key, self._channel = keys.probe, f"{keys.record_channel}-bare"
         self._coordinating = f"{self._channel}-coordinator"
         self._nodes = nodes
         self._made: list[_BareNode] = []

@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 
 from peerupgrade.core.model.names import join_names
 from peerupgrade.lab.loadtest.crowd import Crowd
@@ -36,6 +37,7 @@ class Upgrade:
         busy_s: The longest time that a worker computed, or waited for a processor, until its nodes
             had switched.
         store: The store's counters before and after the raise; None if it does not show them.
+        outage_s: For how long the store was unusable since the previous upgrade.
     """
 
     began_s: float
@@ -44,6 +46,7 @@ class Upgrade:
     cpu_s: float
     busy_s: float
     store: tuple[StoreFacts, StoreFacts] | None
+    outage_s: float
 
     def checked(self) -> Upgrade:
         """Return this upgrade, or raise `RuntimeError` with its violations."""
@@ -70,7 +73,11 @@ async def upgrade(crowd: Crowd, version: str, scenario: Scenario, *, leads: bool
         ordered_s = time.monotonic()
         await scenario.upgrade_last(crowd, version)
         cpu_s = sum(await crowd.ask("cpu_s")) - cpu_s
-        has_ended = await crowd.reaches(lambda: _all(crowd, "has_converged"), crowd.patience_s)
+        has_converged, witness = partial(_all, crowd, "has_converged"), crowd.worker_of(last)
+        has_ended = await crowd.reaches(has_converged, crowd.patience_s)
+        if not has_ended and await witness.ask("outage_s"):
+            has_ended = await crowd.reaches(has_converged, crowd.recovery_s)
+        waited_s = time.monotonic() - ordered_s
         after = await read_store()
     marks, busy_s = await crowd.marks(version), max(await crowd.ask("busy_s"))
     for name, more in (await scenario.finish(crowd, version)).items():
@@ -79,14 +86,15 @@ async def upgrade(crowd: Crowd, version: str, scenario: Scenario, *, leads: bool
     early |= _switched_before(marks, began_s, 2 * crowd.clock_error_s)
     violations = [f"{_named(early)} switched to {version} too early."] if early else []
     violations += _left_behind(crowd, marks, version)
+    outage_s = await witness.ask("outage_s")  # it can depose the master that a fault awaits
     if not has_ended:
         why = " ".join(filter(None, dict.fromkeys(await crowd.ask("why"))))
-        violations.append(f"The test gave up after {crowd.patience_s:.0f} s. {why}".strip())
-    elif scenario.struck and not any("struck" in of_node for of_node in marks.values()):
+        violations.append(f"The test gave up after {waited_s:.0f} s. {why}".strip())
+    elif scenario.struck and not (outage_s or any("struck" in one for one in marks.values())):
         violations.append(f"The raise to {version} proves nothing: no node was {scenario.struck}.")
     await crowd.ask("forget")
-    store = (before, after) if before and after else None
-    return Upgrade(began_s, marks, violations, cpu_s, busy_s, store)
+    store = (before, after) if before and after and not outage_s else None
+    return Upgrade(began_s, marks, violations, cpu_s, busy_s, store, outage_s)
 
 
 async def _upgrade_others(crowd: Crowd, version: str) -> None:

@@ -19,10 +19,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
 from peerupgrade.lab.loadtest.marks import NOTES, NodeTimes, noted
 from peerupgrade.lab.loadtest.processes import run_worker
+from peerupgrade.lab.loadtest.store import OUTAGE_S
 from peerupgrade.lab.loadtest.two_phase import BareNodes
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.resources.connections import Connect
@@ -50,6 +52,11 @@ class NodeWorker:
         self._last = self._version = ""  # the node and the version of the expected upgrade
         self._to_switch: set[str] = set()
         self._busy_s = (0.0, 0.0)  # when the upgrade was expected, and when all nodes had switched
+        self._endures_s = 0.0  # for how long the store may fail
+        self._failing_s: float | None = None  # when it first did so in this upgrade
+        self._witness = ""  # the node that notes the outages
+        self._outage_s = 0.0  # the length of those that have ended in this upgrade
+        self._down_s: float | None = None  # when the current one began
 
     async def make(
         self,
@@ -66,6 +73,7 @@ class NodeWorker:
         they start in groups, each after the previous group was admitted. Each keeps its state in a
         subdirectory of `home`.
         """
+        settings, self._witness = {"quarantine_s": 0.0} | settings, names[-1]
         if not whole:
             settings |= {"gossip": "", "listen": ""}
         for name in names:
@@ -74,7 +82,6 @@ class NodeWorker:
                     name=name,
                     installed=installed,
                     state_dir=str(Path(home, name)),
-                    quarantine_s=0.0,
                     **settings,
                 )
             )
@@ -118,7 +125,34 @@ class NodeWorker:
 
         node.on_acting(partial(_called, notes))
         internals.after_input.append(look)
+        if name == self._witness:
+            internals.after_input.append(partial(self._note_outage, node))
         return node
+
+    def _note_outage(self, node: Node) -> None:
+        """Note when a node loses its store, and when the members have verified it again."""
+        connected = internals_of(node).process.lifetime.connected
+        assert connected is not None
+        own, failing_s = connected.core.membership, connected.ports.bus.failing_s
+        is_formed = own.persisted_state.record is not None
+        if failing_s or own.store_failure or (is_formed and own.view and not own.view.verified):
+            self._down_s = self._down_s or time.monotonic() - failing_s
+        elif self._down_s and own.view:
+            self._outage_s += time.monotonic() - self._down_s
+            self._down_s = None
+
+    async def outage_s(self) -> float:
+        """Return for how long the store was unusable since the previous upgrade."""
+        return self._outage_s + (time.monotonic() - self._down_s if self._down_s else 0.0)
+
+    async def endure_outages(self) -> None:
+        """Wait for a store that fails from now on, because it is known to have worked."""
+        self._endures_s = OUTAGE_S
+
+    async def is_store_anonymous(self) -> bool:
+        """Return whether the store hides its identity."""
+        view = internals_of(self.nodes[self._witness]).membership.view
+        return view is not None and is_anonymous(view.identity)
 
     def _switched(self, name: str, version: str) -> None:
         NOTES[name].mark(version, "switched")
@@ -187,7 +221,7 @@ class NodeWorker:
         for name in names:
             while not reached(NOTES[name]):
                 await asyncio.sleep(_BETWEEN_S)
-                await _check(self.nodes[name])
+                await self._check(self.nodes[name])
 
     async def check(self) -> int:
         """Raise the error of any node in this process that cannot continue; otherwise return 0.
@@ -197,8 +231,23 @@ class NodeWorker:
         """
         for name, node in self.nodes.items():
             if not self.is_cut(name):
-                await _check(node)
+                await self._check(node)
         return 0
+
+    async def _check(self, node: Node) -> None:
+        operations = node.operations
+        if not operations.live():
+            raise await node.wait_ended()
+        status = operations.status()
+        causes = (
+            operations.driver.store_refusal,
+            status.store_unreachable_s > _FAILING_S and status.store_failure,
+            status.quorum_lost_s > _FAILING_S and operations.ports.locks[0].failure,
+        )
+        if cause := next(filter(None, causes), None):
+            self._failing_s = self._failing_s or time.monotonic()
+            if time.monotonic() >= self._failing_s + self._endures_s:
+                raise UnavailableError(str(cause))
 
     async def operating(self) -> list[str | None]:
         """Return the version that each node behaves as now, or None for one that does not serve."""
@@ -247,6 +296,7 @@ class NodeWorker:
         """Delete the event times that this process has recorded for all versions, and return 0."""
         for notes in NOTES.values():
             notes.marks.clear()
+        self._outage_s, self._failing_s = 0.0, None
         return 0
 
     async def masters(self) -> dict[str, float]:
@@ -274,6 +324,8 @@ class NodeWorker:
         processes together, `store` is the URL of the store, and `home` is the directory for their
         files.
         """
+        if hasattr(self, "_bare"):
+            await self._bare.aclose()
         self._bare = BareNodes(store, cluster, nodes)
         await self._bare.start(count, Path(home))
         gc.freeze()  # otherwise the nodes would be slower beside them
@@ -286,21 +338,6 @@ class NodeWorker:
     async def switched_bare(self) -> list[float]:
         """Return the monotonic time at which each minimal comparison node last switched."""
         return self._bare.switched_s()
-
-
-async def _check(node: Node) -> None:
-    operations = node.operations
-    if not operations.live():
-        raise await node.wait_ended()
-    status = operations.status()
-    causes = (
-        operations.driver.store_refusal,
-        status.store_unreachable_s > _FAILING_S and status.store_failure,
-        status.quorum_lost_s > _FAILING_S and operations.ports.locks[0].failure,
-    )
-    cause = next(filter(None, causes), None)
-    if cause is not None:
-        raise UnavailableError(str(cause))
 
 
 def _busy_so_far_s() -> float:

@@ -16,7 +16,7 @@ def run(monkeypatch, capsys):
     """Run the command as if it had measured these times of one node, by scenario."""
 
     def run(*words, busy_ms=0, **measured):
-        async def run_scenarios(plan, results, progress):
+        async def run_scenarios(plan, results, *_):
             for name in plan.scenarios:
                 results.scenarios.append(scenario := ScenarioResult(name))
                 for ms in measured[name]:
@@ -75,6 +75,36 @@ def test_a_baseline_tells_a_difference_from_noise(run, tmp_path, times, verdict,
     status, printed = run("--json", "--baseline", baseline, "--fail-if-slower", steady=times)
     assert json.loads(printed)["scenarios"][0]["differences"][0]["verdict"] == verdict
     assert status == (5 if verdict == "slower" else 0)
+
+
+@pytest.mark.parametrize("before", [(100, 104, 96, 900, 90), (100, 700, 96, 900, 90)])
+def test_hiccups_in_the_baseline_do_not_hide_a_doubling(run, tmp_path, before):
+    baseline = tmp_path / "baseline.json"
+    baseline.write_text(run("--json", steady=before)[1])
+    assert run("--baseline", baseline, "--fail-if-slower", steady=[2 * ms for ms in USUAL])[0] == 5
+
+
+def test_a_comparison_that_cannot_tell_shows_both_medians_and_what_helps(run, tmp_path):
+    baseline = tmp_path / "baseline.json"
+    baseline.write_text(run("--json", steady=USUAL)[1])
+    said = " ".join(run("--baseline", baseline, steady=[50, 95, 200, 300, 400])[1].split())
+    assert re.search(r"200 ms instead of 100 \(cannot tell.*more --versions", said)
+
+
+@pytest.mark.parametrize(
+    ("settings", "named", "is_warned"),
+    [
+        ("gossip_between_machines = false", "gossip, gossip_between_machines", True),
+        ("gossip_between_machines = true\nbake_s = 9\nrun = 'app'", "bake_s, gossip, run", False),
+        ("ephemeral = true", "bake_s, ephemeral, gossip, gossip_between_machines", True),
+    ],
+)
+def test_it_names_the_settings_in_which_it_differs(run, tmp_path, settings, named, is_warned):
+    config = tmp_path / "node.toml"
+    config.write_text(f'store = "redis://127.1:1"\nlease_s = 9\n{settings}')  # counts as remote
+    said = " ".join(run("--config", config, "--hosts", "a", **{"lost-broadcast": USUAL})[1].split())
+    assert f"differs from your settings in {named}." in said
+    assert ("does not hold for your nodes" in said) == is_warned
 
 
 def test_a_comparison_that_could_not_fail_is_refused(run, tmp_path):

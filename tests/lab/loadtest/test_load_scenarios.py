@@ -3,6 +3,7 @@
 import json
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import jsonschema_rs
@@ -27,6 +28,16 @@ HOURS_AHEAD = """
 import os, time
 if ahead_s := {"a": 7200, "b": 3600}.get(os.environ.get("HOST")):
     time.monotonic = lambda real=time.monotonic: real() + ahead_s
+"""
+AWAITS_RESTART = """
+import asyncio, pathlib
+from peerupgrade.lab.loadtest.scenarios import Scenario
+async def prepare(self, crowd, version, paused=pathlib.Path("paused")):
+    if version == "1.1":
+        paused.touch()
+    while paused.exists():
+        await asyncio.sleep(0.01)
+Scenario.prepare = prepare
 """
 EARLY = """
 from peerupgrade import Node
@@ -74,6 +85,7 @@ async def test_all_scenarios_run_on_hosts_with_the_users_servers(tmp_path):
             with Redis.from_url(server.url) as client:
                 assert client.keys() == []
                 assert "cmdstat_pexpire" in client.info("commandstats")
+                assert "cmdstat_scan" not in client.info("commandstats")
                 password = client.get_connection_kwargs()["password"]
                 assert password not in json.dumps(found) + report.read_text()
     jsonschema_rs.validate(schema_of("load-test scenario"), found)
@@ -85,6 +97,8 @@ async def test_all_scenarios_run_on_hosts_with_the_users_servers(tmp_path):
         assert [len(times) for times in measured["times_ms"].values()] == [3, 4, 4]
         assert all(0 < times["max_ms"] < 60_000 for times in scenario["times"].values())
         assert bool(measured["struck"]) == (scenario["name"] != "steady")
+        assert bool(measured["elected_ms"]) == (scenario["name"] == "master-killed")
+    assert "the killed node was back after" in report.read_text()
     cut_off = found["scenarios"][3]["raises"][0]["times_ms"]
     assert cut_off["confirmed"]["n0000"] > cut_off["switched"]["n0000"] + 500
 
@@ -127,10 +141,49 @@ async def test_an_early_end_prints_what_was_measured_and_leaves_nothing(tmp_path
             assert client.keys() == [b"theirs"]
     assert test.returncode == (ExitCode.INTERRUPTED if ending == "Ctrl-C" else ExitCode.UNAVAILABLE)
     assert "switched" in printed
-    assert "ended early" in printed
+    assert f"ended early ({'a signal' if ending == 'Ctrl-C' else 'the load test has'}" in printed
     assert ending == "Ctrl-C" or "has lost the worker of n000" in log.read_text()
     assert not state.exists()
     assert not any(one.is_running() for one in workers)
+
+
+@pytest.mark.parametrize(
+    ("words", "persistent"),
+    [("--scenario steady", False), pytest.param("", True, marks=pytest.mark.trial)],
+)
+@pytest.mark.asyncio
+async def test_a_restart_of_the_store_is_measured(tmp_path, words, persistent):
+    env = with_code(tmp_path, HURRY + AWAITS_RESTART) | {"PEERUPGRADE_QUARANTINE_S": "0.5"}
+    async with EmbeddedServer(tmp_path / "store", tcp=True, persistent=persistent) as server:
+        words += f" --json --nodes 3 --versions 2 --processes 1 --store {server.url}"
+        test = popen([*COMMAND, *words.split()], env=env, cwd=tmp_path, stdout=subprocess.PIPE)
+        wait_until((tmp_path / "paused").exists)
+        await server.kill()
+        (tmp_path / "paused").unlink()
+        await server.start()
+        found = json.loads(test.communicate(timeout=280)[0])
+        with Redis.from_url(server.url) as client:
+            assert client.keys() == []
+    assert test.returncode == 0
+    if persistent:
+        assert found["store_outage_ms"][0]
+    else:
+        assert found["scenarios"][0]["raises"][0]["store_outage_ms"] >= 500
+
+
+def test_a_worker_ends_when_its_command_falls_silent():
+    code = (
+        "from peerupgrade.lab.loadtest import processes as p; p._SILENCE_S = 1; p.run_worker(int)"
+    )
+    with popen([sys.executable, "-c", code], stdin=subprocess.PIPE) as worker:
+        assert worker.wait(WAIT_S) == 0
+
+
+def test_too_few_file_descriptors_are_named_as_the_reason():
+    command = ["sh", "-c", 'ulimit -n 50; exec "$@" --nodes 30 --processes 1', "sh", *COMMAND]
+    with pytest.raises(subprocess.CalledProcessError) as failed:
+        subprocess.run(command, capture_output=True, text=True, check=True, timeout=280)
+    assert "ulimit -n" in failed.value.stderr
 
 
 def test_hosts_that_cannot_take_part_are_named_before_the_store_is_used(capsys):
