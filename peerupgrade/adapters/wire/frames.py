@@ -75,6 +75,7 @@ class Frames:
         self.keyring = keyring
         self._cluster = cluster.encode()
         self._replays = ReplayGuard()
+        self._encoded: tuple[Packet | None, bytes] = (None, b"")
         self._session = b""
         self._counter = _COUNTER_END
 
@@ -91,7 +92,9 @@ class Frames:
         Raises:
             FrameError: The packet cannot be encoded.
         """
-        payload = packet_to_bytes(packet)
+        if packet is not self._encoded[0]:  # news goes to several nodes in a row
+            self._encoded = (packet, packet_to_bytes(packet))
+        payload = self._encoded[1]
         spare = _datagram_bytes(packet) - self._overhead
         if len(payload) > spare:
             fitting = None if isinstance(packet, Table) else _fitting(packet, spare)

@@ -116,7 +116,7 @@ def packet_from_bytes(payload: bytes) -> Packet:
             _check_depth(body)
         values = [*astuple(layout.decode(body))]
         values[1] = _digest(values[1])
-        values[-1] = tuple(map(_heartbeat, values[-1])) if values[-1] else ()
+        values[-1] = _heartbeats(values[-1]) if values[-1] else ()
         if layout.has_record:
             sender, digest, record, receiver, beats = values
             return layout.packet(sender, digest, beats, _record(record), receiver)
@@ -219,7 +219,13 @@ def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
     )
 
 
-_heartbeat = _cached(_heartbeat_from_bytes, 4096)
+_cached_heartbeat = lru_cache(maxsize=4096)(_heartbeat_from_bytes)
+
+
+def _heartbeats(raws: list[Raw]) -> tuple[Heartbeat, ...]:
+    """Decode a packet's heartbeats. Most are copies, for which this runs no Python code."""
+    is_small = max(map(len, raws)) <= _CACHED_BYTES_MAX
+    return tuple(map(_cached_heartbeat if is_small else _heartbeat_from_bytes, map(bytes, raws)))
 
 
 # --- records --------------------------------------------------------------------------------------

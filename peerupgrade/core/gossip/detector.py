@@ -229,4 +229,4 @@ class Detector:
     @property
     def next_failure_s(self) -> float | None:
         """When the next suspected node will count as failed; None if none is suspected."""
-        return min(self._suspects.values(), default=None)
+        return min(self._suspects.values()) if self._suspects else None

@@ -304,16 +304,16 @@ class Gossip:
         if packet.sender in self.roster.heartbeats:
             self.detector.packet_received(now, packet.sender)
         match packet:
+            case Update():
+                if packet.news and packet.relay_until:
+                    ranges = self._parts_until(packet.relay_until)
+                    effects += self._send_to_parts(ranges, packet.news, None)
             case Ping():
                 effects += self._answer_ping(now, packet)
             case PingRequest():
                 effects += self._ping_for_other(packet)
             case Ack():
                 effects += self._acknowledged(now, packet)
-            case Update():
-                if packet.news:
-                    ranges = self._parts_until(packet.relay_until)
-                    effects += self._send_to_parts(ranges, packet.news, None)
             case Table():
                 if packet.answer_to:
                     effects.append(SendPacket(packet.answer_to, self._table()))
@@ -456,12 +456,13 @@ class Gossip:
         With `spreads`, the states that were new to this node are also queued for forwarding.
         """
         effects: list[Effect] = []
+        heartbeats, own_id = self.roster.heartbeats, self._id
         for heartbeat in news:
-            if heartbeat.id == self._id:
+            if heartbeat.id == own_id:
                 effects += self._refute(now, heartbeat)
                 continue
-            known = self.roster.heartbeats.get(heartbeat.id)
-            if not self.roster.update(heartbeat):
+            known = heartbeats.get(heartbeat.id)
+            if heartbeat == known or not self.roster.update(heartbeat):  # most news is a copy
                 continue
             self._changed_s = now
             self._update_detector(now, heartbeat)
@@ -596,7 +597,7 @@ class Gossip:
 
     def _heartbeats(self, ids: Iterable[str]) -> tuple[Heartbeat, ...]:
         known = self.roster.heartbeats
-        return tuple(known[node_id] for node_id in ids if node_id in known)
+        return tuple(filter(None, map(known.get, ids)))
 
     def _piggybacked_news(self) -> tuple[Heartbeat, ...]:
         """Take some queued states of nodes, to add to a ping or an answer that is sent anyway."""
@@ -607,7 +608,7 @@ class Gossip:
         return self._heartbeats(ids)
 
     def _forward(self, node_id: str) -> None:
-        self._queue.add(node_id, len(self._others))
+        self._queue.add(node_id, self._others.size)
 
     @property
     def _must_wait(self) -> bool:
@@ -621,8 +622,9 @@ class Gossip:
 
     def _draw(self, ids: Sequence[str], count: int) -> list[str]:
         drawn: dict[str, None] = {}
-        while len(drawn) < min(count, len(ids)):
-            drawn[ids[self.rng.getrandbits(32) % len(ids)]] = None
+        size = len(ids)
+        while len(drawn) < min(count, size):
+            drawn[ids[self.rng.getrandbits(32) % size]] = None
         return list(drawn)
 
     def _introduce(self, addresses: tuple[str, ...]) -> list[Effect]:
@@ -671,7 +673,7 @@ def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecor
 
     The result is None otherwise, and also if `known` is None or belongs to another cluster.
     """
-    record = packet.record if isinstance(packet, Update | Table) else None
+    record = packet.record if isinstance(packet, (Update, Table)) else None
     if record is None or known is None or record.generation != known.generation:
         return None
     return record if is_newer(record, known) else None  # mutant: R10g

@@ -33,7 +33,7 @@ def is_present(heartbeat: Heartbeat) -> bool:
     return heartbeat.condition not in _ABSENT
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # a frozen one takes far longer to create
 class Others(Sequence[str]):
     """The names of all nodes except one, in sorted order, starting after the omitted name.
 
@@ -101,9 +101,7 @@ class Roster:
         remember it would keep bringing it back.
         """
         known = self.heartbeats.get(heartbeat.id)
-        if known is None and not is_present(heartbeat):
-            return False
-        if known is not None and not supersedes(heartbeat, known):
+        if not (is_present(heartbeat) if known is None else supersedes(heartbeat, known)):
             return False
         self._replace(heartbeat.id, known, heartbeat)
         return True
