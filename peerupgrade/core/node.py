@@ -362,8 +362,8 @@ class NodeCore:
                 return self.session.follower.save_failed(now, error)
             case Switched(attempt):
                 return self.session.follower.switched(now, attempt)
-            case SwitchFailed(attempt, error):
-                return self.session.follower.switch_failed(now, attempt, error)
+            case Drained(attempt):
+                return self.session.follower.drained(now, attempt)
             case (
                 Start()
                 | InstalledChanged()
@@ -397,7 +397,7 @@ class NodeCore:
     def _handle_result(
         self,
         now: float,
-        event: Drained
+        event: SwitchFailed
         | StillRunning
         | ContractedEarly
         | ContractionWaits
@@ -412,8 +412,8 @@ class NodeCore:
         | ChecksMeasured,
     ) -> list[Effect]:
         match event:
-            case Drained(attempt):
-                return self.session.follower.drained(now, attempt)
+            case SwitchFailed(attempt, error):
+                return self.session.follower.switch_failed(now, attempt, error)
             case StillRunning(attempt, operation):
                 return self.session.follower.still_running(now, attempt, operation)
             case ContractedEarly() | ContractionWaits():
@@ -639,15 +639,15 @@ class NodeCore:
             news = replace(self._heartbeat(me.address), operating=me.operating)
             return effects + gossip.update_own(now, news)
         state = (
-            membership.operating,
+            membership.switch.version,
             membership.newest_incarnation,
             membership.config,
-            membership.member_state,
+            membership.registration.member_state,
             process.announced,
         )
         told = self._gossiped_state
-        may_wait = is_quiet and state[1:] == told[1:] and state[0] and told[0]  # a mere switch
-        if state != told and not may_wait:
+        # The news of a mere switch waits for the end of the raise.
+        if state != told and not (is_quiet and state[1:] == told[1:] and state[0] and told[0]):
             self._gossiped_state = state
             effects += gossip.update_own(now, self._heartbeat(gossip.config.address))
         record = membership.record_for_gossip

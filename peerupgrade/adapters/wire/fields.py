@@ -178,7 +178,7 @@ def _to_fields(value: Struct) -> _Fields:
     for name, item in fields.items():
         kind = type(item)
         if kind is int:  # most fields need no call, which matters in a raise
-            fields[name] = str(item)
+            fields[name] = f"{item}" if item else "0"
         elif item is None or item is False:
             fields[name] = ""
         elif kind is tuple:

@@ -45,11 +45,11 @@ class Witness:
         node that has just started knows nothing about the time before.
         """
         config, view = membership.config, membership.view
-        should_check_in = membership.registered or membership.state is NodeState.STARTING
         is_late = now > membership.checked_in_s + config.check_in_s + ANSWER_MS / 1000
+        is_late = is_late and (membership.registered or membership.state is NodeState.STARTING)
         has_changed = view is not None and not view.takes_check_ins
         has_failed = membership.store_failed_s is not None or has_changed
-        if has_failed or (config.joins and config.check_in_s and should_check_in and is_late):
+        if has_failed or (is_late and config.joins and config.check_in_s):
             self.store_failed(now)
 
     def store_failed(self, now: float) -> None:

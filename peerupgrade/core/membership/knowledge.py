@@ -241,14 +241,16 @@ class Membership:
     @property
     def record(self) -> ClusterRecord | None:
         """The cluster record on the node's disk, or else the one that it read from the store."""
-        return self.persisted_state.record or (self.view.record if self.view else None)
+        return self.disk.saved.record or (self.view.record if self.view else None)
 
     @property
     def newest_record(self) -> ClusterRecord | None:
         """The newest cluster record that the node knows, even if it has not acted on it."""
-        known, view = self.record, self.view
+        known, view = self.disk.saved.record, self.view
         if view is None or view.record is None or view.record is known:
             return known
+        if known is None:
+            return view.record
         return view.record if view.verified and is_same_and_newer(view.record, known) else known
 
     @property
