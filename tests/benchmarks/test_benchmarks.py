@@ -3,6 +3,7 @@
 import gc
 import json
 import re
+import shutil
 from contextlib import AsyncExitStack
 from math import isfinite
 from queue import SimpleQueue
@@ -59,6 +60,14 @@ SMALL = ["--nodes", "3", "--trials", "2"]
         ),
         pytest.param("convergence_without_store", SMALL, marks=pytest.mark.trial),
         pytest.param("failover", ["--trials", "1"], marks=pytest.mark.trial),
+        pytest.param(
+            "instructions",
+            ["--trials", "2"],
+            marks=[
+                pytest.mark.trial,
+                pytest.mark.skipif(not shutil.which("valgrind"), reason="apt install valgrind"),
+            ],
+        ),
         ("join", SMALL),
         pytest.param("no_pause", ["--trials", "1"], marks=pytest.mark.trial),
         pytest.param("peer_list", [*SMALL, "--scale", "0.05"], marks=pytest.mark.trial),
@@ -122,6 +131,7 @@ MEASURED = {
         "raise_at_floor_sigstop_max_ms",
         "epoch_graceful.*",
     ],
+    "instructions": ["switched_of_redis", "confirmed_of_redis"],
     "join": ["join_3_median_ms", "join_3_of_bare_loop", "store_commands_per_node_3"],
     "no_pause": ["pause_run_listen_max_ms", "failed_requests_plain"],
     "rest": ["store_commands_s_3", "packets_per_node_s_3", "agent_memory_mib"],
