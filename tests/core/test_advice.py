@@ -10,12 +10,20 @@ from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.explain.why import explain
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
-from peerupgrade.core.model.member import Health, HealthState, ProcessReport, Tombstone
+from peerupgrade.core.model.member import (
+    Health,
+    HealthState,
+    MembershipState,
+    ProcessReport,
+    Tombstone,
+)
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.ways import Act, If, run
+from peerupgrade.core.planning.downgrade_plan import plan_downgrade
 from peerupgrade.core.planning.forecast import forecast_rollout
 from peerupgrade.core.reasons.node_reasons import no_quorum, store_unreachable
 from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.offers import Offers, carry_out
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.errors import RefusedError
@@ -147,7 +155,7 @@ def test_a_rollback_is_not_simply_advised_again_if_its_release_has_broken_a_node
     last = ended("1.0", downgrade=True, aborted=True)
     shown = view(*members, rollout=None, rollout_end=last, level=HIGHEST_LEVEL)
     ways = [way for one in told(shown) for way in one.ways]
-    assert {way.condition for way in ways if way.act == Act.ROLLBACK} == {If.OLDER_TRUSTED}
+    assert {way.condition for way in ways if way.act == Act.ROLLBACK} == {If.OLDER_WORKS}
     assert run(Act.ROLL_OUT, "2.0") in ways
 
 
@@ -174,10 +182,10 @@ def going_back(way_back, *others):
 )
 def test_skips_do_not_spread_an_older_release_that_fails(way_back, stop):
     (failed,) = (one for one in told(going_back(way_back, "b", "c")) if one.subject == "a")
-    assert "if the older release is not at fault: peerupgrade upgrade skip a" in failed.remedy
-    assert failed.remedy.endswith(stop)
+    assert [way.condition for way in failed.ways] == ["", If.OLDER_BROKEN, If.OLDER_WORKS]
+    assert f"{stop}; or" in failed.remedy
     (last,) = (one for one in told(going_back(way_back)) if one.subject == "a")
-    assert run(Act.SKIP, node="a") in last.ways
+    assert run(Act.SKIP, node="a").to("end the rollback") in last.ways
 
 
 def test_the_refusal_of_a_hotfix_says_how_to_end_a_stuck_rollback():
@@ -210,3 +218,37 @@ def test_a_hotfix_begins_with_the_node_that_fails_its_requests():
     shown = view(member("a"), member("b", "2.0", process=FAILS), rollout=fix, master="")
     assert [one.id for one in next_members(shown, NOW_MS)] == ["b"]
     assert forecast_rollout(shown, fix, 0).batches[0].members == ("b",)
+
+
+@pytest.mark.parametrize(("other", "condition"), [(health(), If.OLDER_WORKS), (None, "")])
+def test_a_rollback_has_a_condition_if_the_older_release_works_nowhere(other, condition):
+    members = brought("a"), member("b", health=health()), member("c", health=other)
+    shown = view(*members, rollout=rollout(pause=Hold("b", "unhealthy", 1), excused=()))
+    back, on, *_ = next(one.ways for one in told(shown) if one.subject == "b")
+    assert (back.act, back.condition) == (Act.ROLLBACK, condition)
+    assert (on.act, on.condition) == (Act.RESUME, If.ONLY_FORWARD)
+    plan = plan_downgrade(shown, StartDowngrade(V("1.0"), "ann"))
+    assert ("1.0 fails on b and c" in str(plan.warnings)) == bool(condition)
+
+
+def test_the_way_further_back_does_not_wait_for_a_rollback_that_is_stuck():
+    with pytest.raises(RefusedError) as refused:
+        carry_out(going_back({"rollback": True}), StartDowngrade(V("0.9"), "ann"))
+    assert refused.value.hint.startswith("to end the rollback early: peerupgrade upgrade skip a")
+
+
+def test_a_dead_host_may_be_excluded_if_no_rollback_works_without_that():
+    members = brought("a", health=health()), member("b", verification=5)
+    shown = view(*members, rollout=rollout(), identity="").updated(quarantine_until_ms=5)
+    assert acts(told(shown, dead="a"), "a") == [Act.START, Act.EXCLUDE]
+
+
+def test_no_action_needed_is_not_said_after_a_failed_probe():
+    failed = brought("a", health=Health(HealthState.HEALTHY, "status 500"))
+    assert "no action needed" not in str(told(view(failed, member("b"), rollout=rollout())))
+
+
+def test_a_rollback_does_not_wait_for_a_member_that_only_its_turn_can_bring_back():
+    too_old = member("b", "0.9", membership=MembershipState.STANDBY)
+    shown = view(brought("a"), too_old, member("c"), rollout=rollout(rollback=True), master="c")
+    assert [one.id for one in next_members(shown, NOW_MS)] == ["b"]

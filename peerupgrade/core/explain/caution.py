@@ -17,12 +17,11 @@ from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_given_up
-from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.member import Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.service import (
-    fails_after_return_to,
     fails_with,
     is_drained,
     is_failing,
@@ -36,7 +35,7 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import pending_names
-from peerupgrade.core.rollout.rollback import rollback_target, stop_going_back
+from peerupgrade.core.rollout.rollback import failing_with_older, rollback_target, stop_going_back
 
 _INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
@@ -45,8 +44,13 @@ _STARTS = (TurnStep.RESTART, TurnStep.RETURN)
 
 def failing_members(snapshot: Snapshot, liveness: Liveness) -> list[Member]:
     """Return the members that are in service, although their program is known to fail."""
-    failing = groups.members_where(snapshot, is_failing)
+    failing = groups.members_where(snapshot, _shows_errors)
     return [member for member in failing if _is_in_service(member) and liveness.is_alive(member.id)]
+
+
+def _shows_errors(member: Member) -> bool:
+    """True from the first failed probe on, although that is not yet enough for any decision."""
+    return is_failing(member) or (is_healthy(member.health) and is_in_doubt(member))
 
 
 def _is_in_service(member: Member) -> bool:
@@ -67,7 +71,7 @@ def with_caution(
     """Yield the blockers without the ways that would do harm, and with a way back instead."""
     ahead = _release_ahead(snapshot)
     rollout = snapshot.record.rollout
-    is_spreading = rollout is not None and rollout.phase.goes_forward
+    is_spreading = rollout is not None and rollout.phase.goes_forward and snapshot.verified
     goes_back = rollout is not None and (ahead is None or rollout.kind is RolloutKind.DOWNGRADE)
     doubt_about = cache(partial(_doubt, snapshot))
 
@@ -95,27 +99,33 @@ def with_caution(
 
 
 def _with_way_to_stop(blockers: Iterable[Blocker], snapshot: FormedSnapshot) -> Iterable[Blocker]:
-    """Let the operator decide whether a rollback goes on, once its own release has failed.
-
-    That release may be broken by now, or only suffer from the newer one. Nothing tells which.
-    """
-    if not has_rollout(snapshot) or not snapshot.record.rollout.takes_all_back:
+    """Add the way on for the case that the target of a rollback fails, too."""
+    if not has_rollout(snapshot) or not groups.names_where(snapshot, _is_troubled):
         return blockers
-    older = rollback_target(snapshot) or snapshot.record.acting
-    failed = groups.names_where(snapshot, fails_after_return_to, older)
-    if not failed or not pending_names(snapshot):  # mutant: R80 older
+    failed = failing_with_older(snapshot, rollback_target(snapshot))
+    if not failed:  # mutant: R80 older
         return blockers
-    stop = stop_going_back(snapshot).only(If.OLDER_AT_FAULT)
+    stop = stop_going_back(snapshot).only(If.OLDER_BROKEN)
+    goes_back, has_more = snapshot.record.rollout.takes_all_back, bool(pending_names(snapshot))
 
     def with_choice(blocker: Blocker) -> Blocker:
-        goes_on = [way for way in blocker.ways if way.act in (Act.SKIP, Act.RESUME)]
-        if not (goes_on or blocker.subject in failed):
-            return blocker
-        kept = (way for way in blocker.ways if way.act != Act.ABORT)
-        ways = (way.only(If.OLDER_TRUSTED) if way in goes_on else way for way in kept)
-        return replace(blocker, ways=(*ways, stop))
+        ways = blocker.ways
+        goes_on = [way for way in ways if way.act in (Act.SKIP, Act.RESUME)]
+        if not goes_back:
+            ways = (*ways, stop.only(If.BOTH_BROKEN)) if ROLL_BACK in ways else ways
+        elif not has_more:
+            ways = tuple(way.to("end the rollback") if way in goes_on else way for way in ways)
+        elif goes_on or blocker.subject in failed:
+            kept = (way for way in ways if way.act != Act.ABORT and way not in goes_on)
+            ways = (*kept, stop, *(way.only(If.OLDER_WORKS) for way in goes_on))
+        return replace(blocker, ways=ways)
 
     return map(with_choice, blockers)
+
+
+def _is_troubled(member: Member) -> bool:
+    turn = member.turn_progress
+    return is_failing(member) or (turn is not None and turn.state is TurnState.FAILED)
 
 
 def _release_ahead(snapshot: FormedSnapshot) -> Version | None:

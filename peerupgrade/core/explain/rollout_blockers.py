@@ -31,6 +31,7 @@ from peerupgrade.core.model.snapshot import (
     has_rollout,
     is_below_acting,
 )
+from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.undisturbed import blamed_members, failing_requests
 from peerupgrade.core.reasons import cluster_reasons as cluster
@@ -297,6 +298,8 @@ def _unhealthy(
                     has_slot=has_slot,
                     is_pending=member.id in pending_names(snapshot),
                 )
+                if rollout.takes_all_back and blocker.ways[0].act == Act.WAIT:
+                    blocker = blocker.without(Act.SKIP)  # its turn is what repairs it
             has_paused = rollout.pause is not None and rollout.pause.by == member.id
             is_sampling = member.health.waits_for is HealthWait.SAMPLES or is_healthy(member.health)
             is_warming_up = member.health.note == WARM_UP_NOTE

@@ -131,7 +131,7 @@ def other_failures(
 ) -> list[Blocker]:
     """Return the advice for unhealthy programs that block nothing. `why` shows it as warnings."""
     named = {one.subject for one in blockers if not one.code.has(Trait.EXPECTED)}
-    if has_rollout(snapshot) or not snapshot.verified:
+    if has_rollout(snapshot) and snapshot.verified:
         return []
     failing = filter(is_unhealthy, failing_members(snapshot, liveness))
     found = [program_unhealthy(member) for member in failing if member.id not in named]
@@ -245,7 +245,11 @@ def _calmer(blocker: Blocker) -> Blocker:
     if blocker.code.has(Trait.PASSING) and not blocker.is_passing:
         first, *others = ways = blocker.ways
         if first.act != Act.WAIT:
-            ways = (wait("wait a moment"), first.only(If.LASTS), *others)
+            ways = (
+                wait("wait a moment"),
+                first if first.condition else first.only(If.LASTS),
+                *others,
+            )
         blocker = replace(blocker, ways=ways, is_passing=True)
     is_kept = not blocker.in_progress or blocker.code is expected_back.code
     return blocker if is_kept else blocker.without(Act.EXCLUDE)

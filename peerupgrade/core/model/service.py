@@ -85,7 +85,9 @@ def failure_text(member: Member) -> str:
     """Complete a sentence about a member whose program fails."""
     if fails_requests(member):
         return f"has failed {member.process.failed} of {member.process.answered} requests"
-    return "is unhealthy" if is_unhealthy(member) else "has failed its verify step"
+    if is_unhealthy(member):
+        return "is unhealthy"
+    return f"has failed its {'verify step' if has_failed_verify(member) else 'latest probe'}"
 
 
 def serves_nobody(member: Member) -> bool:

@@ -29,6 +29,7 @@ from peerupgrade.core.rollout.downgrade import (
 )
 from peerupgrade.core.rollout.members import takes_part
 from peerupgrade.core.rollout.offers import Offers
+from peerupgrade.core.rollout.rollback import failing_with_older
 
 
 class DowngradePlan(Struct, frozen=True):
@@ -96,6 +97,9 @@ def plan_downgrade(
         warnings = (*monitoring_warnings(snapshot, members, strategy, None), *warnings)
     else:
         strategy = Strategy(**{name: getattr(strategy, name) for name in IN_ROLLBACK})
+    if failing := failing_with_older(snapshot, command.version):
+        risk = "if it can no longer work, as after a migration, each node that gets it fails, too"
+        warnings = (f"{command.version} fails on {names_in_prose(failing)}; {risk}", *warnings)
     gives_up = rollback.version if rollback is not None else None
     plan = DowngradePlan(found, order, warnings, strategy=strategy, gives_up=gives_up)
     return _with_dead(plan, snapshot, liveness, lowers=command.version < record.acting)

@@ -84,7 +84,8 @@ def under_way(rollout: Rollout, left: str, *, has_stopped: bool = False) -> Bloc
 
 def in_progress(rollout: Rollout) -> str:
     """Say that a rollout is in progress, for the refusal of a command that must wait for it."""
-    return f"{rollout.title} is in progress"
+    goes_back = rollout.phase is RolloutPhase.ROLLING_BACK
+    return f"{'the rollback of ' if goes_back else ''}{rollout.title} is in progress"
 
 
 def ways_to_end(rollout: Rollout) -> Ways:
@@ -514,7 +515,7 @@ def unhealthy_beside(member: Member, rollout: Rollout, disturbed: Mapping[str, s
         ROLL_BACK.to(
             f"remove {rollout.version}, which may write what {member.installed} cannot read"
         ),
-        _RESUME.to(f"upgrade {member.id} next"),
+        _RESUME.only(If.ONLY_FORWARD).to(f"upgrade {member.id} next"),
         _skip(member.id),
     )
     evidence, since_ms = bystander_text(member, rollout, disturbed), member.health_since_ms
@@ -553,7 +554,8 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     `why` is the text that describes the problem to operators.
     """
     assert rollout.pause is not None
-    ways = (*_choices(start(member.id), rollout), exclude(member.id))
+    again, *others = _choices(start(member.id), rollout)
+    ways = (again, exclude(member.id), *others)
     return Blocker(unhealthy_after.code, member.id, rollout.pause.at_ms, why, ways)
 
 

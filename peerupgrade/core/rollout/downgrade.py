@@ -47,6 +47,7 @@ from peerupgrade.core.model.ways import (
     wait,
 )
 from peerupgrade.core.raising.downgrade import (
+    AGAIN_AFTERWARDS,
     Obstacle,
     RequestDowngrade,
     check_obstacles,
@@ -66,10 +67,12 @@ from peerupgrade.core.rollout.changes import (
 )
 from peerupgrade.core.rollout.members import are_all_left_alone, pending_members, takes_part
 from peerupgrade.core.rollout.rollback import (
+    failing_with_older,
     needs_repair,
     reopened_rollback,
     roll_back_all,
     rollback_target,
+    stop_going_back,
 )
 from peerupgrade.core.rollout.turns import turn_progress
 
@@ -257,6 +260,9 @@ def _in_the_way(snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngr
             ways = (back.before(_ITS_END, again) if version < good else back,)
         elif version > good:
             ways = ways_to_end(rollout)
+        elif failing_with_older(snapshot, good):  # that rollback may never end by itself
+            stop = stop_going_back(with_rollout(snapshot, rollout))
+            ways = (stop.before(AGAIN_AFTERWARDS), *ways)
     return Obstacle(Rule.ROLLOUT_UNDER_WAY, evidence, ways)
 
 

@@ -21,8 +21,6 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
-from peerupgrade.core.model import groups
-from peerupgrade.core.model.service import fails_after_return_to
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
@@ -42,7 +40,7 @@ from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.core.rollout.members import are_all_left_alone, names_in_turn
-from peerupgrade.core.rollout.rollback import rollback_target
+from peerupgrade.core.rollout.rollback import failing_with_older, rollback_target
 from peerupgrade.errors import PeerUpgradeError
 
 CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
@@ -119,9 +117,11 @@ class Offers:
             return way if way.act == Act.EXCLUDE and not is_early else None
         if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
             return None  # mutant: R80 half
-        completed = _completed(snapshot, way) if is_formed(snapshot) else way
+        if not is_formed(snapshot):
+            return _accepted(snapshot, way, snapshot.record.scheme)
+        completed = _completed(snapshot, way)
         if completed and completed.act == Act.ROLLBACK and _has_failed(snapshot, completed):
-            completed = completed.only(If.OLDER_TRUSTED)  # mutant: R80 target
+            completed = completed.only(If.OLDER_WORKS)  # mutant: R80 target
         return completed and _accepted(snapshot, completed, snapshot.record.scheme)
 
 
@@ -140,10 +140,11 @@ def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
     return replace(way, arguments=(str(target), *way.arguments))
 
 
-def _has_failed(snapshot: Snapshot, rollback: Way) -> bool:
-    """True if an earlier rollback to this release has left a node broken."""
-    release = snapshot.record and format_version(snapshot.record.scheme, rollback.arguments[0])
-    return bool(release and groups.names_where(snapshot, fails_after_return_to, release))
+def _has_failed(snapshot: FormedSnapshot, rollback: Way) -> bool:
+    """True if the release fails at which a rollback would end."""
+    release = format_version(snapshot.record.scheme, rollback.arguments[0])
+    goes_further = any(way.act == Act.ROLLBACK for way in rollback.then)
+    return not goes_further and bool(failing_with_older(snapshot, release))
 
 
 def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:

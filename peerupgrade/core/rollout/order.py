@@ -223,6 +223,10 @@ def _most_urgent_first(
         ranks = [groups.names_where(snapshot, test) for test in (is_broken, is_in_doubt)]
         # A node that has just failed with the good release must not get the next turn, too.
         ranks.insert(0, next_repairs(snapshot, liveness))  # mutant: R64 loop
+        # A member that is too old to operate uses up the budget until it has had its turn.
+        ranks.append(
+            groups.names_where(snapshot, is_below_acting, groups.record_without_turns(snapshot))
+        )
         return _by_rank(snapshot, awaiting_repair(snapshot), *ranks, pending_names(snapshot))
     if not upgrades_allowed:
         return _by_rank(snapshot, rollout.rolling_back_set)

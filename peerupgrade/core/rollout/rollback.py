@@ -8,13 +8,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import given_up, good_release, is_given_up, is_too_late
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import is_broken
-from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
+from peerupgrade.core.model.service import fails_after_return_to, fails_with, is_broken
+from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import ASK_WHY, Act, Way, run
 from peerupgrade.core.raising.blockers import highest_installed
@@ -94,6 +95,20 @@ def rollback_target(snapshot: FormedSnapshot) -> Version | None:
     if last is not None and last.version == str(record.acting):
         return format_version(record.scheme, last.before)
     return None
+
+
+def failing_with_older(snapshot: Snapshot, release: Version | None) -> frozenset[str]:
+    """Return the members whose failure suggests that the target of a rollback no longer works.
+
+    It has failed after a rollback, or it fails on all members that still have it. It may be broken
+    for good, as by a migration, or only suffer from the newer release. Nothing tells which.
+    """
+    if release is None or not (failing := groups.names_where(snapshot, fails_with, release)):
+        return frozenset()
+    holders = (names for version, names in groups.by_installed(snapshot) if version == release)
+    if all(names <= failing for names in holders):
+        return failing
+    return groups.names_where(snapshot, fails_after_return_to, release)
 
 
 def stop_going_back(snapshot: RolloutSnapshot) -> Way:

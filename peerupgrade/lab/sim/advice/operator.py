@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import pairwise, product, takewhile
+from itertools import pairwise, takewhile
 
 from peerupgrade.api.concerns import shown_headline
 from peerupgrade.api.node_view import ClusterReport
@@ -27,8 +27,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.model.service import fails_after_return_to
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
     ASK_WHY,
@@ -44,6 +43,7 @@ from peerupgrade.core.reasons.node_reasons import no_master, store_unreachable
 from peerupgrade.core.refusals import refusal_error
 from peerupgrade.core.rollout.commands import OperatorCommand, StartRollout
 from peerupgrade.core.rollout.offers import Offers, carry_out, command_of
+from peerupgrade.core.rollout.rollback import rollback_target
 from peerupgrade.errors import RefusedError, UnknownMemberError
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.application import COLLECTION
@@ -160,14 +160,16 @@ class Operator:
         match way.condition:
             case If.GONE | If.STOPPED | If.REPLACED:
                 return any(map(self._is_gone, way.nodes))
-            case If.TRUSTED:
+            case If.TRUSTED | If.ONLY_FORWARD:
                 return self._trusts_newest()
-            case If.OLDER_TRUSTED | If.OLDER_AT_FAULT:
-                members = world.store.state.members.values()
-                return (way.condition == If.OLDER_AT_FAULT) == any(
-                    world.is_bad(release) and fails_after_return_to(version, member)
-                    for (release, version), member in product(enumerate(world.versions), members)
-                )
+            case If.OLDER_WORKS | If.OLDER_BROKEN:
+                seen = self.state()
+                older = rollback_target(seen) if is_formed(seen) else None
+                older = parse_version(way.arguments[0]) if way.act == Act.ROLLBACK else older
+                is_bad = older is not None and world.is_bad(world.versions.index(older))
+                return is_bad == (way.condition == If.OLDER_BROKEN)
+            case If.BOTH_BROKEN:
+                return self._holds(way.only(If.OLDER_BROKEN)) and not self._trusts_newest()
             case If.VICTIM:
                 newest = max(machine.version for machine in world.machines.values())
                 return world.is_bad(newest) and not world.is_repairable(self._machines(way))
