@@ -82,6 +82,10 @@ class Author:
         self.migrations = then(self.migrations, *operations, **attributes)
 
     def copy(self, old, new):
+        self.copies.add((f"club.m{len(self.migrations)}", old))
+        return self.random.choice(self.ways_to_copy(old, new))
+
+    def ways_to_copy(self, old, new):
         def at_once(apps, _):
             apps.get_model("club.Item").objects.update(**{new: models.F(old)})
 
@@ -90,9 +94,8 @@ class Author:
                 setattr(item, new, getattr(item, old))
                 item.save()
 
-        self.copies.add((f"club.m{len(self.migrations)}", old))
         by_sql = m.RunSQL(f"UPDATE club_item SET {new} = {old}")
-        return self.random.choice([m.RunPython(at_once), m.RunPython(one_by_one), by_sql])
+        return [m.RunPython(at_once), m.RunPython(one_by_one), by_sql]
 
     def drop(self, column):
         operations = [m.RemoveField("item", column)]
@@ -282,3 +285,43 @@ def test_every_accepted_write_is_found_in_the_end(seed, is_patient):
             operator.users.write(new)
             operator.users.check(new)
     assert deploys.recorded() == set(last.migrations)
+
+
+@pytest.mark.parametrize("is_skipped", [False, True])
+@pytest.mark.parametrize("kind", range(3), ids=["at once", "one by one", "by SQL"])
+def test_a_copy_that_is_told_to_wait_too_misses_no_write(kind, is_skipped):
+    """The second copy reads what the first one fills. Only the author can take this way on."""
+    author, users = Author(0), Users(0)
+    old, between, last = next(iter(author.facts)), next(author.names), next(author.names)
+    running = Release(author)
+    deploys.migrate(running.migrations)
+    users.write(running)
+
+    author.facts[old] = [old, between]
+    author.write(m.AddField("item", between, number()))
+    author.write(author.ways_to_copy(old, between)[kind], stage=Stage.POST_DEPLOY)
+    if not is_skipped:
+        running = Release(author)
+        deploys.migrate(running.migrations, "--pre-deploy")
+
+    author.facts[old] = [old, between, last]
+    author.write(m.AddField("item", last, number()))
+    copy = author.ways_to_copy(between, last)[kind]
+    with pytest.raises(CommandError) as refusal:
+        deploys.migrate(then(author.migrations, copy), "--pre-deploy")
+    users.write(running)
+    line = re.search("let this migration wait, too, with `(.*?)`", str(refusal.value))[1]
+    exec(line, {"Stage": Stage}, attributes := {})
+    author.write(copy, **attributes)
+
+    new = Release(author)
+    deploys.migrate(new.migrations, "--pre-deploy")
+    for release in [new, running] * 2:
+        users.write(release)
+        users.check(running)
+        users.check(new)
+    deploys.finish(new.migrations, choose=lambda ready: ready[-1])
+    users.write(new)
+    author.facts[old] = [last]
+    users.check(Release(author))
+    assert deploys.recorded() == set(new.migrations)
