@@ -168,7 +168,7 @@ class FileDisk:
         self._directory_fd = open_state_directory(directory)
         try:
             # The kernel releases the lock when the process ends.
-            fcntl.flock(self._directory_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._directory_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)  # mutant: state lock
         except BlockingIOError as error:
             self.close()
             raise ConfigError(
@@ -209,10 +209,10 @@ class FileDisk:
     def _overwrite(self, payload: bytes) -> bool:
         """Write to the older slot; return False if no file is open, or the payload is too large."""
         number, size_bytes = self._number + 1, self._slot_bytes
-        if self._fd is None or _OVERHEAD_BYTES + len(payload) > size_bytes:
+        if self._fd is None or _OVERHEAD_BYTES + len(payload) > size_bytes:  # mutant: slot size
             return False
         _write(self._fd, _slot(number, payload, size_bytes), number % 2 * size_bytes)
-        self._number = number
+        self._number = number  # mutant: older slot
         return True
 
     def _save_first(self, payload: bytes) -> None:
@@ -232,8 +232,9 @@ class FileDisk:
         data = bounded.file_bytes(self._path, _FILE_BYTES_MAX)
         self._number, _ = _newest(self._path, data, persisted_from_bytes)
         self._slot_bytes = len(data) // 2
+        # mutant: sync old name
         os.fsync(self._directory_fd)  # the last rename of the file may not be durable yet
-        self._fd = os.open(self._path, os.O_WRONLY | os.O_DSYNC)
+        self._fd = os.open(self._path, os.O_WRONLY | os.O_DSYNC)  # mutant: sync old file
 
     def _create(self, payload: bytes) -> None:
         """Replace the state file by a new one that holds the payload.
@@ -245,11 +246,11 @@ class FileDisk:
         blocks = -(-(_OVERHEAD_BYTES + len(payload)) // _BLOCK_BYTES)
         self._number, self._slot_bytes = 0, 2 * blocks * _BLOCK_BYTES  # with room to grow
         slot = _slot(0, payload, self._slot_bytes)
-        self._fd, new = open_draft(self._path, 0o600, os.O_DSYNC)
+        self._fd, new = open_draft(self._path, 0o600, os.O_DSYNC)  # mutant: sync write
         _write(self._fd, slot.ljust(2 * self._slot_bytes, b"\0"), 0)
-        os.fsync(self._fd)
+        os.fsync(self._fd)  # mutant: sync file
         new.replace(self._path)
-        os.fsync(self._directory_fd)  # makes the rename durable
+        os.fsync(self._directory_fd)  # makes the rename durable; mutant: sync rename
 
     def _close_file(self) -> None:
         fd, self._fd = self._fd, None
@@ -281,4 +282,4 @@ def _read(slot: bytes, read: Callable[[bytes], PersistedState]) -> tuple[int, Pe
 
 def _write(fd: int, data: bytes, at: int) -> None:
     if os.pwrite(fd, data, at) != len(data):
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))  # mutant: short write

@@ -91,7 +91,7 @@ class KeyringFile:
                     file.write(text)
                     file.flush()
                     copy_access(self.path, fd)
-                    os.fsync(fd)
+                    os.fsync(fd)  # mutant: sync keyring
                 Path(draft).replace(self.path)
             except BaseException:
                 Path(draft).unlink(missing_ok=True)

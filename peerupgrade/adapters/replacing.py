@@ -68,5 +68,5 @@ def replace_text(path: Path, text: str, *, mode: int = 0o666, durable: bool = Fa
         file.write(text)
         if durable:
             file.flush()
-            os.fsync(fd)
+            os.fsync(fd)  # mutant: sync text
     draft.replace(path)

@@ -1,4 +1,4 @@
-"""A node that root starts once does not lock its usual user out of the state directory."""
+"""Replacing a file keeps its owner, follows no link, and survives a crash."""
 
 import os
 from contextlib import closing
@@ -6,6 +6,7 @@ from contextlib import closing
 import pytest
 
 from peerupgrade.adapters.disk import FileDisk
+from peerupgrade.adapters.replacing import replace_text
 from peerupgrade.core.messages.effects import PersistedState
 
 
@@ -31,3 +32,13 @@ def test_a_link_in_the_place_of_the_draft_is_not_followed(tmp_path):
     (tmp_path / "state.new").symlink_to("other")
     save(tmp_path)
     assert (tmp_path / "other").read_bytes() == b"untouched"
+
+
+def test_a_durable_text_is_on_the_disk_before_it_replaces_the_old_one(tmp_path, monkeypatch):
+    path, seen = tmp_path / "file", []
+    path.write_text("old")
+    monkeypatch.setattr(
+        os, "fsync", lambda fd: seen.append((os.fstat(fd).st_size, path.read_text()))
+    )
+    replace_text(path, "newer", durable=True)
+    assert (seen, path.read_text()) == ([(5, "old")], "newer")

@@ -156,6 +156,7 @@ def test_parked_records_are_resolved(run, node, verdict, outcome):
     assert node.asked == [Resolve("notes", "", verdict, "ann")]
     node.resolved = Resolved(0)
     assert run("data", verdict, "notes", "k")[0] == ExitCode.NOT_FOUND
+    assert node.asked[-1].key == "k"
 
 
 def test_master_show_and_resign(run, node):

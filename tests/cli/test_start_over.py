@@ -77,6 +77,7 @@ def test_it_refuses_an_older_release_that_shows_no_embedded_store(run, clusters)
 
 def test_it_refuses_if_the_environment_names_a_store(run, clusters, monkeypatch):
     monkeypatch.setenv("PEERUPGRADE_STORE", "redis://127.0.0.1:6379")
+    assert "external store" in refused(run, clusters, "--cluster", "blue", "--yes")
     assert "external store" in refused(run, clusters, "--yes")
 
 
@@ -144,3 +145,8 @@ def test_it_notices_a_node_that_starts_during_the_question(run, clusters, monkey
 )
 def test_an_empty_option_does_not_select_the_default_cluster(run, clusters, empty):
     assert "is empty" in refused(run, clusters, *empty, "--yes")
+
+
+def test_the_answer_no_deletes_nothing(run, clusters, monkeypatch):
+    monkeypatch.setattr("peerupgrade.cli.run.start_over.is_confirmed", lambda _question: False)
+    assert "nothing was deleted" in refused(run, clusters)

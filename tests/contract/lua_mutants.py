@@ -252,7 +252,12 @@ _CHANGES = {
         ("R31s", "replaced and request.membership == 'serving'"),
         ("forgotten field", "'delays_ms', ", ""),
     ],
-    "resolve": [("R16 unverified", _UNVERIFIED), ("R39 resolved", _MOVING)],
+    "resolve": [
+        ("R16 unverified", _UNVERIFIED),
+        ("R39 resolved", _MOVING),
+        ("parked key", "request.key == key", "true"),
+        ("parked kept", "request.action == 'skip'"),
+    ],
     "return_slot": [
         ("R16 unverified", _UNVERIFIED),
         ("R1t", _FENCED),

@@ -6,6 +6,7 @@ import os
 import stat
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
@@ -221,3 +222,22 @@ time.sleep(60)
         assert done == [True, True]
         assert disk.load() == PersistedState("c")
         disk.close()
+
+    def test_a_file_that_goes_on_is_as_durable_as_a_new_one(self, tmp_path, monkeypatch):
+        with closing(FileDisk(tmp_path)) as disk:
+            disk.save(MEMORY)
+        done = []
+
+        def fail(*_):
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+        def write(fd, data, _at):
+            done.append(fcntl.fcntl(fd, fcntl.F_GETFL) & os.O_DSYNC)
+            return len(data)
+
+        monkeypatch.setattr("peerupgrade.adapters.disk.open_draft", fail)
+        monkeypatch.setattr(os, "pwrite", write)
+        monkeypatch.setattr(os, "fsync", done.append)
+        with closing(FileDisk(tmp_path)) as disk:
+            disk.save(MEMORY)
+            assert done == [disk.fileno(), os.O_DSYNC]

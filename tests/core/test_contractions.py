@@ -5,7 +5,7 @@ import pytest
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Health, HealthState, ProcessReport, StartupNeed
 from peerupgrade.core.model.notes import SwitchObstacle
-from peerupgrade.core.model.record import SchemaBake
+from peerupgrade.core.model.record import Downgrade, SchemaBake
 from peerupgrade.core.raising.contractions import contraction_limits
 from peerupgrade.core.raising.schema_bake import announcement, due_schema_bakes
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
@@ -87,6 +87,7 @@ def test_the_default_bake_time_of_named_nodes_is_no_permission_at_the_adoption()
         {"hold": Hold("me", "", 0)},
         {"pause": Hold("me", "", 0)},
         {"freezes": (Freeze("", 0, 2_000_000, "me", ""),)},
+        {"downgrade": Downgrade(V("0.9"), "me", "", 0)},
         {"downgraded_from": V("2.0")},
         {"identity": "another server"},
     ],
@@ -102,3 +103,15 @@ def test_what_halts_all_contractions(change):
 def test_only_a_newer_release_may_have_other_contractions_at_a_raise(installed, is_divided):
     other = member("b", installed, steps={announcement("", "other"): ()})
     assert look(snapshot(record("0.9"), OWN, other)).is_divided == is_divided
+
+
+@pytest.mark.parametrize(
+    ("other", "reason"),
+    [
+        ({"steps": {announcement("", "old"): ()}}, "other migrations runs on b"),
+        ({"health": Health(HealthState.UNHEALTHY)}, "unhealthy on b"),
+    ],
+)
+def test_it_waits_for_other_members_even_without_a_bake_time(other, reason):
+    state = snapshot(record(raised_at_ms=5), member("a", **WAITING), member("b", **other))
+    assert reason in look(state).doubt.reason

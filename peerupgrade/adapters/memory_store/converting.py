@@ -236,14 +236,14 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
     if record.repartition is not None:  # mutant: R39 resolved
         return Conflict(tx.view)
     collection = tx.state.collections.get(request.collection, CollectionState())
-    keys = [key for key in collection.parked if request.key in ("", key)]
+    keys = [key for key in collection.parked if request.key in ("", key)]  # mutant: parked key
     for key in keys:
         if request.action == "retry":
             del collection.parked[key]
             continue
         stored = collection.drop(key)
         if request.action == "skip" and stored is not None:
-            collection.skipped[key] = stored
+            collection.skipped[key] = stored  # mutant: parked kept
     count = len(keys) + request.done
     if count:
         what = request.key or f"{count} records"

@@ -188,5 +188,6 @@ async def _resolve(
     collection: str, key: str, action: Literal["retry", "skip", "delete"], by: str, target: Target
 ) -> None:
     client = connect(target)
+    # mutant: given key
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
     target.print_outcome(client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")

@@ -77,7 +77,7 @@ def contraction_limits(
 ) -> ContractionLimits:
     """Return what the cluster allows a member whose contractions have this fingerprint."""
     schema = announcement(database, fingerprint)
-    skipped = (
+    skipped = (  # mutant: skipped drop
         (hook.version, hook.name)
         for hook in snapshot.steps.values()
         if hook.phase == HookPhase.MIGRATION and hook.finished
@@ -100,6 +100,7 @@ def _doubt(snapshot: FormedSnapshot, schema: str) -> Wait | None:
     if wait := _baking(snapshot, schema, 0):
         return wait
     # Only for ephemeral nodes is a bake time of 0 a choice, and not the default.
+    # mutant: adoption
     is_chosen = bake_ms(snapshot) or all(member.ephemeral for member in snapshot.members.values())
     if (
         is_chosen
@@ -116,9 +117,9 @@ def _doubt(snapshot: FormedSnapshot, schema: str) -> Wait | None:
 def _baking(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | None:
     """Return why a release has not passed its bake time, which began no sooner than `since_ms`."""
     named = partial(groups.join_members, snapshot)
-    if others := rivals(snapshot, schema):
+    if others := rivals(snapshot, schema):  # mutant: rival schema
         return Wait(f"a release with other migrations runs on {named(others)}")
-    if unhealthy := groups.names_where(snapshot, is_unhealthy):
+    if unhealthy := groups.names_where(snapshot, is_unhealthy):  # mutant: unhealthy drop
         return Wait(f"the program is unhealthy on {named(unhealthy)}")
     if wait := _time_left(snapshot, schema, since_ms):
         return wait
@@ -151,19 +152,21 @@ def _time_left(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | N
 def _is_divided(snapshot: FormedSnapshot, schema: str) -> bool:
     alike = (member.installed for member in snapshot.members.values() if schema in member.steps)
     newest = max(alike, default=snapshot.record.acting)
+    # mutant: divided
     return any(snapshot.members[name].installed <= newest for name in rivals(snapshot, schema))
 
 
 def _halt(snapshot: FormedSnapshot) -> Wait | None:
     record = snapshot.record
-    if not snapshot.verified:
+    if not snapshot.verified:  # mutant: halt unverified
         return Wait("the store is not verified")
+    # mutant: halt downgrade, halt downgraded
     if record.downgrade is not None or record.downgraded_from is not None:
         return Wait("a downgrade is in progress")
-    if record.hold is not None:
+    if record.hold is not None:  # mutant: halt hold
         return Wait("the acting version is held")
-    if record.pause is not None:
+    if record.pause is not None:  # mutant: halt pause
         return Wait("the conversion of data is paused")
-    if freeze := record.freeze_at(snapshot.now_ms):
+    if freeze := record.freeze_at(snapshot.now_ms):  # mutant: halt freeze
         return Wait("a freeze is in force", freeze.ends_at_ms)
     return None

@@ -236,3 +236,50 @@ def test_a_refusal_takes_back_the_authors_own_statements(project):
     with pytest.raises(ConfigError, match=r"downgrade\(\)"):
         project.alembic("downgrade", "first")
     assert project.sql("SELECT * FROM account") == [(1, None, 7)]
+
+
+_LOSSES = {
+    "one way": ("sqlite", "integer", [RENAME.replace(")", ", up='euros * 100')")], "only one of"),
+    "unfilled": ("sqlite", "integer", [RENAME, "UPDATE account SET fax = balance"], "afterwards"),
+    "existing": ("sqlite", "integer", [RENAME.replace("balance", "fax")], "already has"),
+    "shared": ("sqlite", "integer", [RENAME, RENAME.replace("balance", "n")], "still changing"),
+    "null": ("sqlite", "integer DEFAULT 5", [RENAME], "cannot tell"),
+    "random": ("sqlite", "integer NOT NULL DEFAULT (random())", [RENAME], "is random"),
+    "new default": ("sqlite", "integer", [RENAME.replace(")", ", default='5')")], "no default"),
+    "old default": (
+        "postgresql",
+        "integer NOT NULL DEFAULT 5",
+        [RENAME.replace(")", ", up='euros * 100', down='balance / 100')")],
+        "has the default 5",
+    ),
+    "domain": (
+        "postgresql",
+        "integer",
+        ["CREATE DOMAIN d int DEFAULT 5; ALTER TABLE account ALTER euros TYPE d", RENAME],
+        "cannot tell",
+    ),
+    "child": ("postgresql", "integer", ["CREATE TABLE t () INHERITS (account)", RENAME], "inherit"),
+    "keyless": (
+        "postgresql",
+        "integer",
+        ["ALTER TABLE account DROP CONSTRAINT account_pkey", RENAME],
+        "no primary key",
+    ),
+}
+
+
+@pytest.mark.parametrize(("dialect", "euros", "lines", "said"), _LOSSES.values(), ids=_LOSSES)
+def test_a_change_that_could_lose_values_is_refused(project, euros, lines, said):
+    project.begin(euros)
+    with pytest.raises(ConfigError, match=said):
+        project.change(*lines)
+    assert project.sql("SELECT * FROM account") == [(1, 7, None)]
+
+
+def test_a_fill_that_misses_a_row_is_refused(project, monkeypatch):
+    project.begin()
+    monkeypatch.setattr(
+        "peerupgrade.integrations.sql.columns.sqlite.SQLite.fill", lambda *_, **__: 0
+    )
+    with pytest.raises(ConfigError, match="stays empty for the key 1"):
+        project.change(RENAME)

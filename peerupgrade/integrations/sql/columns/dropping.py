@@ -81,7 +81,7 @@ def check_values(sql: Statements, waivers: Waivers, pause: Pause) -> None:
 def drop_checked(sql: Statements, revision: str, waivers: Waivers) -> None:
     """Drop a column whose values were compared. After `StillNeededError`, the caller rolls back."""
     sql.lock()
-    check_dependents(sql, waivers)
+    check_dependents(sql, waivers)  # mutant: late dependent
     if sql.change.new and not seal(sql, waivers):  # mutant: compare again
         check_values(sql, waivers, lambda _: None)
     before = sql.catalog.try_writes(sql.change.old)

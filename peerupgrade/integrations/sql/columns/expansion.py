@@ -64,7 +64,7 @@ class Running:
         change, waivers = sql.change, Waivers.of(self.script)
         is_shared = bool(change.new) and not self.at_once
         if is_shared:
-            if change.new_name in footprint_of(self.script).altered:
+            if change.new_name in footprint_of(self.script).altered:  # mutant: altered column
                 raise _altered(change)
             sql.catalog.check_shared_use(waivers.ignored_dependents)
         work.note(sql.connection, self.script.revision, change)
@@ -96,7 +96,7 @@ class Running:
     def check(self) -> None:
         """Refuse the revision, at its end, if a release could not write or would be misread."""
         for sql, rules in self._rules:
-            if _rules(sql) != rules:
+            if _rules(sql) != rules:  # mutant: altered rules
                 raise _altered(sql.change)
         for sql, writes in self._begun:
             if writes and (
@@ -185,7 +185,7 @@ def _convert_sample(sql: Statements) -> None:
             raise change.refusal(
                 reason, "correct such values, or let `up` and `down` handle them"
             ) from None
-        if empty and change.before.is_required:
+        if empty and change.before.is_required:  # mutant: null sample
             raise change.refusal(
                 "it is NOT NULL, but `up` gives NULL for some rows",
                 f"complete `up`; or allow NULL in {change.old} and drop its default, earlier in"

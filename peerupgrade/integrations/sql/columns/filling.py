@@ -77,7 +77,9 @@ def fill(sql: Statements, pause: Pause = time.sleep) -> None:
         if (key := _any_key(sql, is_unfilled)) is None:
             break
     else:
+        # mutant: missed row
         raise change.refusal(f"{change.new} stays empty for the key {key}", _REMEDY)
+    # mutant: null fill
     if change.before.is_required and (key := _any_key(sql, is_empty)) is not None:
         raise change.refusal(f"it is NOT NULL, but `up` gives NULL for the key {key}", _REMEDY)
     sql.finish()

@@ -59,19 +59,20 @@ def replace_column(  # noqa: PLR0913
             "the new column has the same name, but both must exist side by side",
             "give it another name; the attribute of a model can keep the old one",
         )
-    if bool(up) != bool(down):
+    if bool(up) != bool(down):  # mutant: one way
         raise change.refusal("only one of `up` and `down` is given", "give both, or neither")
+    # mutant: unfilled
     if new.lower() in footprint_of(expansion.script).sql_words and not expansion.at_once:
         reason = f"a statement of the same revision uses {new}, which is filled only afterwards"
         raise change.refusal(reason, "move the statement to the next revision")
     catalog = work.statements(connection, change).catalog
     before = catalog.describe()
-    if catalog.rules(new) is not None:
+    if catalog.rules(new) is not None:  # mutant: existing column
         raise change.refusal(
             f"its table already has a column {new}",
             "let replace_column add it, or choose another name",
         )
-    if not before.key:
+    if not before.key:  # mutant: keyless
         raise change.refusal("its table has no primary key", "add one first")
     new_type = before.type
     if type_ is not None:
@@ -131,15 +132,15 @@ def _new_default(
     change: ColumnChange, before: Column, given: str | None, *, converts: bool
 ) -> str | None:
     if before.default is None:
-        if given is not None:
+        if given is not None:  # mutant: new default
             raise change.refusal("it has no default to convert", "give the old column one first")
         return None
-    if not before.is_required:
+    if not before.is_required:  # mutant: null or default
         raise change.refusal(
             "it has a default and allows NULL, so a trigger cannot tell which release inserts",
             "make it NOT NULL first, or move the default to the model",
         )
-    if given is None and converts:
+    if given is None and converts:  # mutant: old default
         raise change.refusal(f"it has the default {before.default}", "give the new `default`")
     return before.default if given is None else given
 
@@ -153,6 +154,7 @@ def _check_others(known: Ledger, change: ColumnChange) -> None:
     """Refuse a change that shares a column or an index with one that is still in progress."""
     for revision, other in work.in_progress(known):
         is_same_table = other.old_name.table == change.old_name.table
+        # mutant: shared column
         if is_same_table and (_uses(change, other) or _uses(other, change)):
             raise change.refusal(
                 f"revision {revision} is still changing {other.old_name}, and the two changes share"

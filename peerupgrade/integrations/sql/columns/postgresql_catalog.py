@@ -114,12 +114,13 @@ class PostgreSQLCatalog(Catalog):
             raise change.refusal(
                 "there is no such column", "check the names; a schema is given as schema="
             )
-        if column.obstacle and change.new:
+        if column.obstacle and change.new:  # mutant: unseen rows
             raise change.refusal(column.obstacle, "write the expansion and the contraction by hand")
         indexes = self._plain_indexes()
         users = [
             one.description for one in self._listed(indexes) if change.new or not one.goes_along
         ]
+        # mutant: column users
         if users := users + [str(trigger) for trigger in self._naming_triggers()]:
             raise change.refusal(f"it is used by {' and '.join(users)}")
         key = sa.inspect(self.connection).get_pk_constraint(change.table, column.schema)
@@ -180,7 +181,7 @@ class PostgreSQLCatalog(Catalog):
                     f"{trigger} copies whole rows, and would fail once they have another column",
                     "let it list the columns, or store to_jsonb(NEW)",
                 )
-        if self.has_default(before.type) and not before.is_required:
+        if self.has_default(before.type) and not before.is_required:  # mutant: domain default
             raise change.refusal(
                 f"it allows NULL and its domain {before.type} has a default, so a trigger cannot"
                 f" tell which release inserts",

@@ -41,7 +41,7 @@ def obstacle(
     """Return why a drop waits for an operator, or "" if it does not."""
     for link in links(connection, table):
         may_stop = is_required or link.kind == catalog.SUBSCRIPTION
-        if may_stop and link.name not in waivers.ignored_dependents:
+        if may_stop and link.name not in waivers.ignored_dependents:  # mutant: replication
             line = waiver("ignored_dependents", link.name)
             return f"{_danger(link, name)}, and then write {line} at the top of the revision"
     return ""

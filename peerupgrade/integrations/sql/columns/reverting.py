@@ -64,6 +64,7 @@ def begin(connection: sa.Connection, revision: str) -> None:
     """Drop the new columns that are not needed any longer, and add the old ones that are gone."""
     known = Ledger.read(connection)
     for change in (*changes_of(known, revision), *changes_of(known, revision, Note.DROPPED)):
+        # mutant: last copy
         if change.new and work.statements(connection, change).catalog.rules(change.new) is None:
             raise ConfigError(
                 f"revision {revision} cannot be reverted, because {change.new_name} is gone",

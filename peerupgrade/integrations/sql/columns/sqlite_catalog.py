@@ -52,12 +52,14 @@ class SQLiteCatalog(Catalog):
             clause = _CLAUSE.search(code := _code(sql[part]))
             is_constraint = number >= len(columns)
             about = re.split(r"(?i)\bREFERENCES\b", code[0 if is_constraint else _start(clause) :])
+            # mutant: column clause
             if clause and (number == old.cid or _has_word(about[0], change.old)):
                 raise change.refusal(f"its table declares `{' '.join(sql[part].split())}`")
         indexes = tuple(self.plain_indexes())
-        if user := next(self._users(indexes), None):
+        if user := next(self._users(indexes), None):  # mutant: column index
             raise change.refusal(f"it is used by {user}")
         default = old.dflt_value
+        # mutant: random default
         if default and change.new and not self.run(f"SELECT ({default}) IS ({default})").scalar():
             raise change.refusal("its default is random")
         has_rowid = not re.search(r"(?i)\bWITHOUT\s+ROWID\b", _code(sql))
@@ -91,7 +93,7 @@ class SQLiteCatalog(Catalog):
     def check_shared_use(self, _ignored: Iterable[str]) -> None:
         """Raise `ConfigError` if two releases could not write the old and the new column."""
         change = self.change
-        if keys := self._incoming_keys():
+        if keys := self._incoming_keys():  # mutant: incoming key
             raise change.refusal(f"it is used by {keys[0]}")
         for index in change.before.indexes:
             if index.is_unique and change.before.default is not None:
