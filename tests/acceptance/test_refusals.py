@@ -19,7 +19,7 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.errors import ExitCode, RefusedError
 from tests.acceptance.test_mixed_releases import acts_at
-from tests.acceptance.test_remedies import Switching, with_notes
+from tests.acceptance.test_remedies import Stepping, Switching, with_notes
 from tests.acceptance.test_rollout_remedies import Probed, Turns, rolls
 from tests.runtime.collections.conftest import register_1, register_2
 from tests.support.operator_client import operator_client
@@ -288,6 +288,19 @@ async def test_a_release_that_does_not_support_the_older_version(walk, operator)
     await operator.is_refused("downgrade start 1.0", Rule.LOWEST_ABOVE_TARGET, advice)
     await walk.again("a", "2.0", lowest_supported="1.0")
     await operator.repeats("downgrade start 1.0")
+
+
+async def test_a_migration_that_has_run(walk, operator):
+    program = Stepping("migration")
+    program.fixed.set()
+    await walk.form("a", register=program.register)
+    walk.nodes["a"].installed_changed("2.0")
+    advice = "upgrade to a version that fixes 2.0"
+    await walk.data_is("2.0")
+    await operator.agents.nothing_blocks("a")
+    await operator.is_refused("downgrade start 1.0", Rule.HOOK_HAS_RUN, advice)
+    await walk.again("a", "2.1", program.register)
+    await walk.data_is("2.1")
 
 
 async def test_a_member_that_is_older_still(walk, operator):

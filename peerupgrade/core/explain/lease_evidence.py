@@ -3,25 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cache, partial
 
 from msgspec.structs import replace
 
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.ways import Act, If, Ways, exclude, start, wait
+from peerupgrade.core.raising.blockers import highest_installed
 from peerupgrade.core.reasons.codes import Blocker, Trait
+from peerupgrade.core.reasons.member_reasons import older_version
 
 _ABOUT_MEMBER = Trait.MEMBER | Trait.STOPPED_STEP
+_FORGETS = wait("wait: the cluster forgets a container after its lease has ended")
 
 
 def with_lease_evidence(
     blockers: Iterable[Blocker], snapshot: Snapshot, now_ms: int
 ) -> list[Blocker]:
     """Extend each blocker about a member with the state of its lease, if that is running out."""
-    shown = []
+    shown, is_newest_gone = [], cache(partial(_is_newest_gone, snapshot))
     for blocker in blockers:
         member = snapshot.members.get(blocker.subject)
-        if member and member.ephemeral and member.membership is not MembershipState.AWAY:
+        if blocker.code is older_version.code and is_newest_gone():
+            # The platform has just rolled back, so the advice to finish the deploy would undo that.
+            gone = "the containers with that version have stopped renewing their leases"
+            shown.append(replace(blocker.noting(gone, gone), ways=(_FORGETS,), is_passing=True))
+        elif member and member.ephemeral and member.membership is not MembershipState.AWAY:
             shown.append(_for_container(blocker, member, snapshot, now_ms))
         elif member is None or not member.lease_ms or not blocker.code.has(_ABOUT_MEMBER):
             shown.append(blocker)
@@ -35,6 +43,12 @@ def with_lease_evidence(
     return shown
 
 
+def _is_newest_gone(snapshot: Snapshot) -> bool:
+    newest = highest_installed(snapshot)
+    holders = (member for member in snapshot.members.values() if member.installed == newest)
+    return all(member.ephemeral and _is_late(member, snapshot) for member in holders)
+
+
 def _for_container(blocker: Blocker, member: Member, snapshot: Snapshot, now_ms: int) -> Blocker:
     """Adapt a blocker to an ephemeral node, which operators neither start nor exclude.
 
@@ -42,7 +56,7 @@ def _for_container(blocker: Blocker, member: Member, snapshot: Snapshot, now_ms:
     """
     blocker = blocker.without(Act.EXCLUDE)
     if blocker.code.has(Trait.MEMBER) and _is_late(member, snapshot):
-        ways: Ways = (wait("wait: the cluster forgets a container after its lease has ended"),)
+        ways: Ways = (_FORGETS,)
         return replace(_with_late_renewal(blocker, member, now_ms), ways=ways, is_passing=True)
     if blocker.code.has(Trait.UNRESPONSIVE):
         replacing = start(member.id, words="replace {nodes}").only(If.LASTS)

@@ -310,6 +310,8 @@ def _decide(name: str, progress: TurnProgress, first: Way) -> Ways:
     retry = first.before(run(Act.RETRY, node=name))
     if progress.replaces_half and progress.step is TurnStep.INSTALL:
         return retry, install(progress.version, name).before(_skip(name, "--now"))
+    if progress.is_undoing and progress.step is TurnStep.VERIFY:  # its release is whole, and runs
+        return retry, _skip(name, "--now").to(f"let it return with {progress.version}")
     if progress.is_undoing:
         return retry, _skip(name, "--now").only(If.TRUSTED).to(f"let it start {progress.before}")
     if progress.step is TurnStep.PREPARE:

@@ -21,6 +21,7 @@ from peerupgrade.core.messages.requests import (
     SetRepartition,
     SetRollout,
 )
+from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import (
     A_WORKING_RELEASE,
@@ -167,7 +168,8 @@ def _would_leave_half(snapshot: Snapshot, way: Way) -> bool:
     """True if a way interrupts a node that is replacing half a release, which would then serve."""
     names = way.nodes or names_in_turn(snapshot)
     turns = (snapshot.members[name].turn_progress for name in names if name in snapshot.members)
-    return any(turn is not None and (turn.is_undoing or turn.replaces_half) for turn in turns)
+    replacing = (turn for turn in turns if turn and (turn.is_undoing or turn.replaces_half))
+    return any((turn.step, turn.state) != (TurnStep.VERIFY, TurnState.FAILED) for turn in replacing)
 
 
 def carry_out(snapshot: Snapshot, command: commands.OperatorCommand) -> CommandRequest:

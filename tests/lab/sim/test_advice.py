@@ -12,7 +12,7 @@ from peerupgrade.lab.sim.advice.following import Following, Moments
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.seed_plan import child
-from peerupgrade.lab.sim.seed_run import STORIES, made_again
+from peerupgrade.lab.sim.seed_run import STORIES, made_again, run_seed
 
 
 def follow(story, seed, times=2):
@@ -62,3 +62,14 @@ def test_each_check_fails_without_its_rule(
     monkeypatch.setattr(module, name, as_released)
     with pytest.raises(ViolationError, match=f"^{invariant}"):
         follow_many()
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(105401206, id="a platform has just rolled back"),
+        pytest.param(105401340, id="an interrupted rollback fails its verify step"),
+    ],
+)
+def test_advice_that_once_led_nowhere(seed):
+    assert run_seed(seed).problem == ""

@@ -72,7 +72,7 @@ class Checker:
     epochs: dict[tuple[str, int], str] = field(default_factory=dict)
     commits: set[tuple[str, int, int]] = field(default_factory=set)
     operated: dict[str, invariants.ActingOrder] = field(default_factory=dict)
-    operated_since_loss: set[str] = field(default_factory=set)
+    operated_since_loss: dict[str, str] = field(default_factory=dict)  # in which generation
     completed: set[str] = field(default_factory=set)
     partitions_lost: bool = False
     # Some node is exempt from checks, because the store forgot it and it cannot know that.
@@ -192,13 +192,15 @@ class Checker:
 
     def _operates(self, machine: Machine, version: Version) -> None:
         known = self.operated.get(machine.name)
-        if machine.disk_lost and self.store_lost and machine.name not in self.operated_since_loss:
+        generation = machine.disk.record.generation if machine.disk.record else ""
+        is_known_here = self.operated_since_loss.get(machine.name) == generation
+        if machine.disk_lost and self.store_lost and not is_known_here:
             known = None  # neither its disk nor the store can know
         machine.disk_lost = False
         self.operated[machine.name] = check_operating(
             machine.name, version, machine.disk, known, store_lost=self.store_lost
         )
-        self.operated_since_loss.add(machine.name)
+        self.operated_since_loss[machine.name] = generation
 
     def _reads(self, world: Kernel, reading: observed.Reading) -> None:
         require(self.documents.read(reading))
