@@ -149,10 +149,11 @@ def _abandoned(history: History) -> Iterator[Migration]:
     for row in (rows[key] for key in sorted(unknown) if key[0].startswith(ROW_PREFIX)):
         app, _, name = row.app.removeprefix(ROW_PREFIX).partition(".")
         if any(one.app == app and one.pk > row.pk for one in known):
+            # Restoring the file is no remedy: after `migrate --prune`, Django would run it again.
             reason = (
-                f"this release lacks its operation {row.name.rpartition(' #')[0]}. Restore its"
-                " file; after a squash, restore `replaces` and all files that it lists. If the work"
-                f" is done or unwanted, delete the rows of django_migrations whose app is {row.app}"
+                f"this release lacks its operation {row.name.rpartition(' #')[0]}. Once the old"
+                " release is gone, do the postponed work by hand if you still want it. Then"
+                f" delete the rows of django_migrations whose app is {row.app}"
             )
             yield Migration((app, name), obstacle=Wait(reason, needs_operator=True))
 
