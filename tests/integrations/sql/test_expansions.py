@@ -259,6 +259,15 @@ _LOSSES = {
         "cannot tell",
     ),
     "child": ("postgresql", "integer", ["CREATE TABLE t () INHERITS (account)", RENAME], "inherit"),
+    "sync trigger": (
+        "sqlite",
+        "integer",
+        [
+            "CREATE TRIGGER t AFTER INSERT ON account BEGIN UPDATE account SET euros = fax; END",
+            RENAME,
+        ],
+        "Deploy that release first",
+    ),
     "keyless": (
         "postgresql",
         "integer",

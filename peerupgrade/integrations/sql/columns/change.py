@@ -87,6 +87,18 @@ class ColumnChange(msgspec.Struct, frozen=True):
             hint=hint or "remove that first, or write the expansion and the contraction by hand",
         )
 
+    def refusal_for_users(self, users: list[str]) -> ConfigError:
+        """Return the error for a column that these objects use, such as "trigger audit"."""
+        hint = ""
+        if any(user.startswith("trigger ") for user in users):
+            hint = (
+                "if a trigger keeps two columns in sync for an earlier release, removing it loses"
+                " writes. Deploy that release first, and let the cluster finish its contraction."
+                " Otherwise remove what uses the column, or write the expansion and the"
+                " contraction by hand"
+            )
+        return self.refusal(f"it is used by {' and '.join(users)}", hint)
+
 
 def changes_of(ledger: Ledger, revision: str, kind: Note = Note.COLUMN) -> list[ColumnChange]:
     """Return the changes of a revision; by default those whose old columns are still there."""

@@ -122,7 +122,7 @@ class PostgreSQLCatalog(Catalog):
         ]
         # mutant: column users
         if users := users + [str(trigger) for trigger in self._naming_triggers()]:
-            raise change.refusal(f"it is used by {' and '.join(users)}")
+            raise change.refusal_for_users(users)
         key = sa.inspect(self.connection).get_pk_constraint(change.table, column.schema)
         return Column(
             column.type,

@@ -57,7 +57,7 @@ class SQLiteCatalog(Catalog):
                 raise change.refusal(f"its table declares `{' '.join(sql[part].split())}`")
         indexes = tuple(self.plain_indexes())
         if user := next(self._users(indexes), None):  # mutant: column index
-            raise change.refusal(f"it is used by {user}")
+            raise change.refusal_for_users([str(user)])
         default = old.dflt_value
         # mutant: random default
         if default and change.new and not self.run(f"SELECT ({default}) IS ({default})").scalar():
