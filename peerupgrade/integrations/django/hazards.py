@@ -149,6 +149,11 @@ def _loss(operation: Any, place: Place, *, is_renamed: bool = True) -> Hazard:
     elif isinstance(operation, (*RENAMES, migrations.AlterField, migrations.AlterModelTable)):
         option = "db_column" if place.column else "db_table"
         remedy = f'Keep the name in the database with {option}="{place.column or place.table}".'
+    elif not place.column:
+        remedy += (
+            f' To move a model to another app, keep its table with db_table="{place.table}", and'
+            " use SeparateDatabaseAndState without database operations."
+        )
     return Hazard(f"The old release still uses {place}.", remedy, lost=place)
 
 
