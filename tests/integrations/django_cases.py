@@ -293,6 +293,10 @@ async def test_a_skipped_hook_stays_skipped(project):
         SkipMigration(node.scheme.parse("one"), "post-deploy-default", "ann")
     )
     await project.waits("its hook was skipped")
+    project.drop("a", "two")
+    await project.start("later", "one", "two")
+    await project.stop("new")
+    await project.waits("it needs club.broken")
 
 
 @pytest.mark.parametrize("atomic", [True, False])

@@ -301,7 +301,7 @@ class EmbeddedServer:
 
     def _config(self) -> bytes:
         assert self._address is not None
-        lines = [  # mutant: store log
+        lines = [  # mutant: store log, store sync
             *self._address.config(),
             f"requirepass {quoted(self._password)}",
             "protected-mode yes",

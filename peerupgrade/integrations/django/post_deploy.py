@@ -126,7 +126,7 @@ class PostDeploy:
             elif migration.release != "" and (release is None or release > installed):
                 reason = f"its release {migration.release!r} is no version that this program has"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
-            elif (release, self.name) in limits.skipped:
+            elif (release, self.name) in limits.skipped:  # mutant: skipped migration
                 reason = "its hook was skipped. Apply it with `manage.py migrate`"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
             elif release is None and limits.data < installed:  # it may belong to that version
@@ -180,6 +180,7 @@ class PostDeploy:
                 return False
             if (release := self._release(migration)) is None:
                 return migration.release == ""
+            # mutant: skipped earlier
             return release <= version and (release, self.name) not in limits.skipped
 
         named = [migration for migration in pending if self._release(migration) == version]
@@ -189,6 +190,7 @@ class PostDeploy:
         ]
         # The raise takes the place of the time. But a release with this version may lack a
         # migration that was added to the version later.
+        # mutant: divided hook
         return await self._run(due, limits.doubt if limits.is_divided else None)
 
     async def _run(self, due: Sequence[Migration], hindrance: Wait | None) -> Wait | None:

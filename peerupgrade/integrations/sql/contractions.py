@@ -145,6 +145,7 @@ class Contractions:
         delay_ms = self._history.delay_ms(revision)  # mutant: contract_after
         if delay_ms and limits.now_ms < cleared_ms + delay_ms:
             return Wait(HAS_DELAY, cleared_ms + delay_ms)
+        # mutant: divided drop
         if limits.is_divided:  # a member without the revision cannot have noted its models
             return limits.doubt
         return None if unmapped_ms is None else limits.bake_wait(int(unmapped_ms))

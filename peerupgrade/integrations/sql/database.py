@@ -433,7 +433,7 @@ class SqlDatabase:
         for revision in revisions:
             await self._apply(revision, fence)
         await self._fill_up(state := await self._state(), version)
-        if limits.is_divided:
+        if limits.is_divided:  # mutant: divided raise
             await hook.save(None, done=len(revisions), total=len(revisions))
             return
         # This raise also shows that the releases before earlier contractions are gone.

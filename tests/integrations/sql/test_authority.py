@@ -220,7 +220,8 @@ async def test_a_contraction_that_is_added_to_a_deployed_change_waits_for_its_de
     await shop.start("b", "cents", bake_s=10)
     assert "fax" in await shop.columns_after(60)
     await shop.stop("a")
-    assert "fax" not in await shop.columns_after(20)
+    assert "fax" in await shop.columns_after(8)  # the raise does not replace this bake time
+    assert "fax" not in await shop.columns_after(12)
 
 
 async def test_a_skipped_contraction_stays_skipped(shop):

@@ -46,7 +46,12 @@ DATA_MUTANTS = [
     Mutant("old process", "a column is dropped beside the old release", "wait"),
     Mutant("failed copy", "a column is dropped after its copy has failed", "True"),
     Mutant("migration lock", "several members run a data migration", "False"),
+    Mutant("skipped migration", "a migration runs although its hook was skipped", "False"),
+    Mutant("skipped earlier", "a later hook runs a skipped migration", part="skipped"),
+    Mutant("divided hook", "a member lacks the migration that runs", "False", part="is_divided"),
     # Alembic.
+    Mutant("divided drop", "a member lacks the delayed contraction that runs", "False"),
+    Mutant("divided raise", "a member lacks the contraction that a raise runs", "False"),
     Mutant("SQL copy", "the drop of a copied column waits"),
     Mutant("other trigger", "any trigger excuses a copy", "False"),
     Mutant("postpone", "the command runs a contraction", "False"),
@@ -148,4 +153,5 @@ DATA_MUTANTS = [
     Mutant("sync keyring", "a crash leaves an empty keyring"),
     Mutant("sync text", "a crash leaves an empty text file"),
     Mutant("store log", "the embedded store forgets its writes", "False", part="_persistent"),
+    Mutant("store sync", "a crash loses the store's log", "'appendfsync no'", part="_extra_config"),
 ]
