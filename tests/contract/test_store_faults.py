@@ -220,7 +220,7 @@ async def test_rights_that_are_missing_are_an_error(tmp_path, binary, name):
     ):
         await store.call(FIRST)
         await raw.execute_command("ACL", "SETUSER", "default", "-evalsha")
-        with pytest.raises(ConfigError, match="the necessary permissions"):
+        with pytest.raises(ConfigError, match=r"the necessary permissions .*command"):
             await store.call(ReadRecord())
 
 

@@ -76,6 +76,7 @@ class ProtocolError(Exception):
 
 
 CONNECTION_ERRORS = (ReplyError, ProtocolError, OSError)
+NO_FREE_CONNECTION = "has reached its maximum number of clients (maxclients)"
 
 
 @dataclass(frozen=True)
@@ -206,7 +207,7 @@ _BY_TEXT: Mapping[str, _Meaning] = {
     ),
     "max number of clients": _Meaning(
         UnavailableError,
-        "has reached its maximum number of clients (maxclients)",
+        NO_FREE_CONNECTION,
         "close other clients or increase its maxclients",
     ),
 }
@@ -339,7 +340,8 @@ def _meaning(error: Exception, url: StoreUrl) -> _Meaning:
         if issubclass(known.error, UnavailableError):
             kind = MovingError if known.error is MovingError else ServerRefusesError
             return replace(known, error=kind, reply=_short(str(error)))
-        return known
+        # Only the reply says which command, key or channel the user lacks.
+        return replace(known, reply=_short(str(error))) if known is _NO_PERMISSION else known
     if isinstance(error, ssl.SSLCertVerificationError):
         return _certificate(error)
     if isinstance(error, OSError) and error.errno in OUT_OF_FILES:
