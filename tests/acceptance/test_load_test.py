@@ -5,6 +5,8 @@ import operator
 import signal
 import subprocess
 import sys
+from dataclasses import replace
+from urllib.parse import urlsplit
 from xml.etree import ElementTree as ET
 
 import jsonschema_rs
@@ -17,8 +19,9 @@ from peerupgrade.cli import main
 from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
 from peerupgrade.lab.loadtest import report
-from peerupgrade.lab.loadtest.run import LoadTestResult
-from peerupgrade.lab.loadtest.store import StorePlace
+from peerupgrade.lab.loadtest.run import LoadTestResult, _nodes_max
+from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace
+from tests.lab.loadtest.running import load_test, with_code
 from tests.support.waiting import wait_until
 
 
@@ -185,3 +188,22 @@ def test_limits_decide_the_exit_code(limits, status, monkeypatch, capsys):
     found = json.loads(capsys.readouterr().out)
     assert (found["median_ms"], found["p99_ms"], found["unmeasured"]) == (100.5, 198, ["commit"])
     assert "the master commits" not in f"{[*report.stage_rows(result)]}{report.picture(result)}"
+
+
+@pytest.mark.asyncio
+async def test_it_measures_a_store_that_is_named_in_a_file_and_refuses_info(tmp_path):
+    config = ["user app on >secret ~* &* +@all -info"]
+    async with EmbeddedServer(tmp_path / "store", tcp=True, extra_config=config) as server:
+        (tmp_path / "url").write_text(f"redis://app:secret@127.0.0.1:{urlsplit(server.url).port}\n")
+        env = with_code(tmp_path, "from peerupgrade.lab.loadtest import run; run._LOCK_TTL_S = 3.0")
+        env["PEERUPGRADE_STORE_FILE"] = str(tmp_path / "url")
+        found = load_test("--nodes 2 --versions 1 --processes 1", env=env)
+    assert (found["is_store_anonymous"], found["nodes_max"]) == (True, 0)
+
+
+@pytest.mark.parametrize(
+    ("used", "evicted", "expected"), [(600, 0, 50), (500, 0, 0), (400, 0, 0), (501, 7, 0)]
+)
+def test_a_capacity_is_estimated_only_from_memory_that_the_nodes_took(used, evicted, expected):
+    before = StoreFacts(1, 10_000, 500, 1000, 0.0, 0, 0, 0.0, 0)
+    assert _nodes_max(before, replace(before, memory_bytes=used, evicted=evicted), 10) == expected

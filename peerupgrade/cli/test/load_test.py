@@ -12,7 +12,7 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from peerupgrade.base.reading.texts import items
+from peerupgrade.base.reading.texts import items, read_value, variable
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import Output, flag
 from peerupgrade.cli.terminal.pictures import check_picture, write_picture
@@ -140,6 +140,8 @@ def load_test(  # noqa: PLR0913
         raise ConfigError("no host is named", hint="give them as in --hosts a,b,c")
     if not (scenario or config or hosts or report or baseline or fail_if_slower):
         limits = [_limits(words, ()).get("") for words in (max_median_ms, max_p99_ms)]
+        if not store and (path := variable("PEERUPGRADE_STORE_FILE")):
+            store = read_value(path, "PEERUPGRADE_STORE_FILE")
         return _test_stages((store, nodes, versions, processes), limits, picture, as_json=as_json)
     if picture is not None:
         raise ConfigError("scenarios have no --picture", hint="use --report FILE.html")

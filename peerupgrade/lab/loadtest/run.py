@@ -41,7 +41,7 @@ class LoadTestResult:
         round_trip_ms: The time of a PING to the store before the test.
         connections_per_node: The most connections that a node opens to the store.
         nodes_max: The number of nodes for which the store has enough connections and memory, or 0
-            without a limit.
+            if no limit is known.
         confirmed_ms: The time from the last node's upgrade until every node had confirmed its
             switch.
         state_in_memory: Whether the nodes saved their state in memory instead of on a disk.
@@ -170,17 +170,17 @@ def _with_raises(
     )
 
 
-def _nodes_max(before: StoreFacts, formed: StoreFacts, nodes: int) -> int:
-    """Estimate how many nodes the store's connections and memory allow; 0 without a limit.
-
-    `before` and `formed` are the store's figures from before and after the test's `nodes` nodes
-    were started.
-    """
+def _nodes_max(before: StoreFacts | None, formed: StoreFacts | None, nodes: int) -> int:
+    """Estimate how many nodes the store allows, from what `nodes` have taken; 0 if unknown."""
+    if before is None or formed is None:
+        return 0
     limits = []
     if before.connections_max:
         free = before.connections_max - before.connections
         limits.append(free // _CONNECTIONS_PER_NODE)
     memory_bytes = formed.memory_bytes - before.memory_bytes
-    if formed.memory_max_bytes and memory_bytes > 0:
+    if formed.memory_max_bytes:
+        if memory_bytes <= 0 or formed.evicted > before.evicted:
+            return 0  # what the store has freed meanwhile hides what the nodes need
         limits.append((formed.memory_max_bytes - before.memory_bytes) * nodes // memory_bytes)
     return max(0, min(limits)) if limits else 0

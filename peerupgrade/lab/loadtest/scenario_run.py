@@ -24,7 +24,13 @@ from peerupgrade.lab.loadtest.results import (
 )
 from peerupgrade.lab.loadtest.run import Progress
 from peerupgrade.lab.loadtest.scenarios import SCENARIOS, Scenario
-from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace, is_in_memory, store_place
+from peerupgrade.lab.loadtest.store import (
+    OUTAGE_S,
+    StoreFacts,
+    StorePlace,
+    is_in_memory,
+    store_place,
+)
 from peerupgrade.lab.loadtest.upgrade import Upgrade, upgrade
 from peerupgrade.runtime.resources.connections import place_of
 from peerupgrade.settings import Settings, is_loopback, split_address
@@ -71,6 +77,7 @@ class Plan:
         ours = self.node_settings | {"store": self.settings.store, "bake_s": 0}
         theirs = {name: getattr(self.settings, name) for name in ("gossip", "bake_s", *_TAKEN)}
         theirs |= {name: value for name, value in self.given.items() if name not in _TAKEN}
+        theirs.pop("store_file", None)  # its content is in `store`
         gossip = self.settings.gossip if theirs["gossip"] == "auto" else theirs["gossip"]
         is_local = not gossip or is_loopback(split_address(gossip)[0])
         conditions = Conditions(
@@ -183,12 +190,17 @@ def _note_clocks(crowd: Crowd, conditions: Conditions) -> None:
 
 
 async def _at_rest(place: StorePlace) -> StoreLoad | None:
-    async with place.meter() as read:
-        if (before := await read()) is None:
-            return None
-        await asyncio.sleep(_REST_S)
-        after = await read()
-    return _load(before, after) if after else None
+    """Measure the idle store, again if an outage interrupts it; None if it hides its counters."""
+    end_s = 0.0
+    while True:
+        async with place.meter() as read:
+            if (before := await read()) is not None:
+                end_s = end_s or time.monotonic() + OUTAGE_S
+            if time.monotonic() > end_s:
+                return None
+            await asyncio.sleep(_REST_S)
+            if before and (after := await read()):
+                return _load(before, after)
 
 
 def _load(before: StoreFacts, after: StoreFacts) -> StoreLoad:

@@ -64,6 +64,7 @@ class StoreFacts:
         cpu_s: The CPU time of the server so far.
         commands, bytes: What it has executed, and what it has received and sent, so far.
         at_s: When this was read, on the monotonic clock.
+        evicted: How many keys it has deleted so far because its memory was full.
     """
 
     connections: int
@@ -74,6 +75,7 @@ class StoreFacts:
     commands: int
     bytes: int
     at_s: float
+    evicted: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,10 +160,10 @@ class StorePlace:
                 took_s.append(time.perf_counter() - began_s)
         return statistics.median(took_s)
 
-    async def facts(self) -> StoreFacts:
-        """Read the store's current connections, memory and CPU time."""
-        async with self.connection() as connection:
-            return _facts(await _info(connection))
+    async def facts(self) -> StoreFacts | None:
+        """Read the facts once, or return None if the store is down or hides them."""
+        async with self.meter() as read:
+            return await read()
 
     @asynccontextmanager
     async def meter(self) -> AsyncIterator[Callable[[], Awaitable[StoreFacts | None]]]:
@@ -240,6 +242,7 @@ def _facts(text: str) -> StoreFacts:
         commands=int(info["total_commands_processed"]),
         bytes=int(info["total_net_input_bytes"]) + int(info["total_net_output_bytes"]),
         at_s=time.monotonic(),
+        evicted=int(info.get("evicted_keys", 0)),
     )
 
 

@@ -19,6 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from peerupgrade.adapters.redis.errors import NO_FREE_CONNECTION
 from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
@@ -54,6 +55,7 @@ class NodeWorker:
         self._busy_s = (0.0, 0.0)  # when the upgrade was expected, and when all nodes had switched
         self._endures_s = 0.0  # for how long the store may fail
         self._failing_s: float | None = None  # when it first did so in this upgrade
+        self._failure = ""  # how it last did so
         self._witness = ""  # the node that notes the outages
         self._outage_s = 0.0  # the length of those that have ended in this upgrade
         self._down_s: float | None = None  # when the current one began
@@ -193,6 +195,8 @@ class NodeWorker:
         """Return what the cluster itself names as the reasons for which the upgrade waits."""
         if any(NOTES[name].lacks_replicas for name in self.nodes):
             return "The store's replicas do not confirm the master's decisions; see min_replicas."
+        if self._failing_s:
+            return f"A node has reported: {self._failure}."
         if self._last not in self.nodes:
             return ""
         report = await self.nodes[self._last].operations.report()
@@ -245,9 +249,13 @@ class NodeWorker:
             status.quorum_lost_s > _FAILING_S and operations.ports.locks[0].failure,
         )
         if cause := next(filter(None, causes), None):
-            self._failing_s = self._failing_s or time.monotonic()
+            self._failing_s, self._failure = self._failing_s or time.monotonic(), str(cause)
+            if NO_FREE_CONNECTION in self._failure:  # to keep trying would lock other clients out
+                raise UnavailableError(
+                    self._failure, hint="use fewer nodes, or increase its maxclients"
+                )
             if time.monotonic() >= self._failing_s + self._endures_s:
-                raise UnavailableError(str(cause))
+                raise UnavailableError(self._failure)
 
     async def operating(self) -> list[str | None]:
         """Return the version that each node behaves as now, or None for one that does not serve."""

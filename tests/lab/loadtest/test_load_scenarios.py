@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import jsonschema_rs
 import psutil
@@ -15,7 +16,9 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.cli import main
 from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
+from peerupgrade.lab.loadtest import scenario_run
 from peerupgrade.lab.loadtest.scenarios import SCENARIOS
+from peerupgrade.lab.loadtest.store import StorePlace
 from tests.lab.loadtest.running import COMMAND, LAUNCHER, load_test, with_code
 from tests.support.process import popen
 from tests.support.waiting import WAIT_S, wait_until
@@ -221,3 +224,33 @@ def test_missing_replicas_are_named_as_the_reason(tmp_path):
     env = with_code(tmp_path, f"{HURRY}crowd._RAISE_S = 0") | {"PEERUPGRADE_MIN_REPLICAS": "1"}
     found = load_test("--scenario steady --nodes 3", env=env, status=ExitCode.NOT_SETTLED)
     assert "see min_replicas" in found["scenarios"][0]["violations"][-1]
+
+
+@pytest.mark.asyncio
+async def test_a_store_without_free_connections_is_not_waited_for(tmp_path):
+    waits_for_ever = "from peerupgrade.lab.loadtest import store; store.OUTAGE_S = 9999"
+    env = with_code(tmp_path, waits_for_ever + HURRY + AWAITS_RESTART)
+    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
+        words = f"--scenario steady --nodes 3 --processes 1 --store {server.url}"
+        test = popen([*COMMAND, *words.split()], env=env, cwd=tmp_path, stderr=subprocess.PIPE)
+        wait_until((tmp_path / "paused").exists)
+        with Redis.from_url(server.url) as client:
+            client.config_set("maxclients", 2)
+            for kind in ("normal", "pubsub"):
+                client.client_kill_filter(_type=kind, skipme=True)
+            (tmp_path / "paused").unlink()
+            assert b"increase its maxclients" in test.communicate(timeout=WAIT_S)[1]
+            assert client.keys() == []
+
+
+@pytest.mark.asyncio
+async def test_a_restart_during_the_rest_does_not_lose_the_load(tmp_path, monkeypatch):
+    async def sleep(_seconds):
+        if restarts:
+            await server.kill()
+            await restarts.pop()()
+
+    monkeypatch.setattr(scenario_run, "asyncio", SimpleNamespace(sleep=sleep))
+    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
+        restarts = [server.start]
+        assert await scenario_run._at_rest(StorePlace(server.url, tmp_path, None)) is not None
