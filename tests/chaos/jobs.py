@@ -28,12 +28,12 @@ from math import inf
 from peerupgrade.adapters.redis.link import REPLY_MIN_S
 from peerupgrade.adapters.redis.lock import _UPTIME_ERROR_S
 from peerupgrade.core.mastership.election import _SUCCESSOR_PAUSE_S
-from peerupgrade.core.membership.calls import _RETRY_S
+from peerupgrade.core.membership.calls import _RETRY
 
 TICK_S = 0.05
 STALL_S = 0.15  # a process that wakes up so much too late has stood still
 ENDS_WITHIN_S = 0.3  # after its process goes on, an outdated job is cancelled and cleans up
-RECONNECT_S = REPLY_MIN_S + _RETRY_S[1]  # a request in vain, and the longest wait for the next
+RECONNECT_S = REPLY_MIN_S + _RETRY.longest_s  # a request in vain, and the wait for the next
 # A node that fails here keeps the lock, although the history may not name it as the master.
 _WITH_THE_LOCK = ("after lock acquire", "before claim", "before lock release")
 

@@ -41,6 +41,7 @@ from peerupgrade.adapters.embedded.binary import (
 from peerupgrade.adapters.embedded.directory import POLL_S, DirectoryLock, make_private
 from peerupgrade.adapters.processes import die_with_parent, start_process
 from peerupgrade.adapters.threads import in_thread
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.reading import bounded
 from peerupgrade.errors import ConfigError, DiskError, ProgramError, UnavailableError
 
@@ -88,7 +89,7 @@ async def keep_running(
                 _log.warning("the store in %s has ended%s, and was started again", directory, why)
             except (ConfigError, OSError) as error:
                 _log.warning("cannot restart the embedded server: %s", error)
-            pause_s = min(2 * pause_s, _RESTART_S_MAX)
+            pause_s = Backoff(_CHECK_S, _RESTART_S_MAX).after(pause_s)
 
     watching = asyncio.create_task(watch())
     try:

@@ -25,6 +25,7 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.receipts import RedisReceipts
 from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.adapters.wire.record_changes import read_broadcast
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.messages.broadcasts import Broadcast, RecordChanged, Subscribed
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.core.model.record import ClusterRecord
@@ -32,7 +33,7 @@ from peerupgrade.errors import PeerUpgradeError
 
 _log = logging.getLogger(__name__)
 
-_BACKOFF_S = (0.05, 2.0)
+_RETRY = Backoff(0.05, 2.0)
 _DATABASE, _DATABASE_CHARS_MAX = re.compile(r',"database":"(\d+)"\}$'), 40
 
 
@@ -94,7 +95,6 @@ class RedisBus:
         if self._node_id and not members:
             channels.append(self._keys.node_channel(self._node_id))
         loop, failures, logged = asyncio.get_running_loop(), 0, set[str]()
-        shortest_s, longest_s = _BACKOFF_S
 
         while True:
             began_s = loop.time()
@@ -103,7 +103,7 @@ class RedisBus:
             except PeerUpgradeError as error:
                 if self._client.is_closed:
                     return
-                lasted = loop.time() - began_s > 2 * longest_s
+                lasted = loop.time() - began_s > 2 * _RETRY.longest_s
                 failures = 1 if lasted else failures + 1
                 if not members:
                     self._failed_at_s = loop.time() - self.failing_s
@@ -111,7 +111,7 @@ class RedisBus:
                 if lasted:
                     logged.clear()
                 self._log_once(error, logged)
-            wait_s = min(longest_s, shortest_s * 2 ** min(failures - 1, 10))
+            wait_s = _RETRY.pause_s(failures)
             await asyncio.sleep(wait_s * random.uniform(0.5, 1.0))  # noqa: S311 - not a secret
 
     def _log_once(self, error: PeerUpgradeError, logged: set[str]) -> None:

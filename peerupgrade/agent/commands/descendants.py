@@ -30,11 +30,12 @@ from pathlib import Path
 import psutil
 
 from peerupgrade.agent.commands.process_groups import ProcessGroup
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.errors import ProgramError
 
 VARIABLE = "PEERUPGRADE_STARTED_AS"
 _CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"))
-_POLL_S = (0.01, 0.2)
+_POLL = Backoff(0.01, 0.2)
 _KILL_S = 5.0  # a process that survives SIGKILL for this long hangs in a system call
 _SHOWN = 5
 _REAP_S = 5.0
@@ -174,12 +175,12 @@ class Descendants:
         self, session: int | None, limit_s: float, send: Callable[[psutil.Process], None]
     ) -> list[psutil.Process]:
         """Call `send` with each process at every poll; return those that outlast `limit_s`."""
-        pause_s, longest_s = _POLL_S
+        pause_s = _POLL.first_s
         deadline_s, is_last = time.monotonic() + limit_s, False
         while (left := await self.alive(session)) and not is_last:
             _each(left, send)
             await asyncio.sleep(pause_s)
-            pause_s, is_last = min(longest_s, pause_s * 2), time.monotonic() >= deadline_s
+            pause_s, is_last = _POLL.after(pause_s), time.monotonic() >= deadline_s
         return left
 
     def close(self) -> None:

@@ -47,6 +47,7 @@ from peerupgrade.agent.program.program_run import (
 )
 from peerupgrade.agent.program.program_succession import Succession
 from peerupgrade.agent.steps import TurnSteps
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.reading import bounded
 from peerupgrade.core.membership.health import STEADY_S, Supervision
 from peerupgrade.core.membership.knowledge import NodeState
@@ -65,7 +66,7 @@ from peerupgrade.runtime.program.turn_callbacks import (
 
 log = logging.getLogger("peerupgrade")
 
-_RESTART_PAUSE_S = (0.5, 30.0)
+_RESTART = Backoff(0.5, 30.0)
 _SETTLE_S = 1.0  # a program that exits sooner after a restart has failed to start
 
 
@@ -423,8 +424,7 @@ class Supervisor:
             self._check()
 
     async def _supervise(self) -> None:
-        shortest_s, longest_s = _RESTART_PAUSE_S
-        pause_s, loop = shortest_s, asyncio.get_running_loop()
+        pause_s, loop = _RESTART.first_s, asyncio.get_running_loop()
         while not self._over:
             await self._waiters.until(lambda: self._may_run() or self._over)
             began_s, crashes = loop.time(), self._crashes
@@ -433,10 +433,10 @@ class Supervisor:
             except (PeerUpgradeError, OSError) as error:
                 self._crashed(f"does not start: {error}")
             if self._crashes == crashes:
-                pause_s = shortest_s
+                pause_s = _RESTART.first_s
                 continue
             if loop.time() - began_s >= STEADY_S:
-                pause_s = shortest_s
+                pause_s = _RESTART.first_s
             self._log(
                 f"{self._last_crash}; the next start is in {pause_s:g} s",
                 f"The program {self._how_crashed}. {self._next_start(pause_s)}",
@@ -444,7 +444,7 @@ class Supervisor:
             stopped = await finishes_within(
                 self._waiters.until(lambda: not self._may_run()), pause_s
             )
-            pause_s = shortest_s if stopped else min(longest_s, pause_s * 2)
+            pause_s = _RESTART.first_s if stopped else _RESTART.after(pause_s)
 
     def _next_start(self, pause_s: float) -> str:
         if self._in_turn:

@@ -19,12 +19,13 @@ from contextlib import suppress
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.config.command_line import check_placeholders, command_label
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.model.hooks import NO_CHECKPOINT, REVERSIBLE, HookPhase
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.program.hook_callbacks import HookRecorder, StepContext
 
 ROLLBACK_IS_SAFE = "peerupgrade: rollback is safe"
-_PAUSE_S = (1.0, 15.0)  # after a failure
+_RETRY = Backoff(1.0, 15.0)
 _NOTE_CHARS_MAX = 200
 
 
@@ -61,9 +62,8 @@ class HookCommand:
 
         if context.version != self._version:
             self._version, self._pause_s = context.version, 0.0
-        shortest_s, longest_s = _PAUSE_S
         await asyncio.sleep(self._pause_s)
-        self._pause_s = min(longest_s, max(shortest_s, self._pause_s * 2))
+        self._pause_s = _RETRY.after(self._pause_s)
         await progress.save(checkpoint=NO_CHECKPOINT)
         ran = await STEP_PROGRAMS.run(
             self._setting,

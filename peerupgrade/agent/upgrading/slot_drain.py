@@ -20,6 +20,7 @@ from pathlib import Path
 from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.notifying.service_manager import ServiceManager
 from peerupgrade.agent.steps import TurnSteps
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.reading import bounded
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.errors import PeerUpgradeError
@@ -28,7 +29,7 @@ from peerupgrade.runtime.program.turn_callbacks import TurnContext
 
 log = logging.getLogger("peerupgrade")
 
-_RETRY_S = (1.0, 30.0)
+_RETRY = Backoff(1.0, 30.0)
 _BEFORE_UNDRAINING = re.compile(r'(?m)^__version__ = "0\.(1\.|2\.0\.dev)')
 
 
@@ -77,12 +78,12 @@ class SlotDrain:
         await self._run("drain", "The program stops all the same.")
 
     async def _undrain(self) -> None:
-        pause_s, longest_s = _RETRY_S
+        pause_s = _RETRY.first_s
         while await self._node.wait_undrain_due():
             if await self._run("undrain", f"It runs again in {pause_s:g} s."):
                 break
             await asyncio.sleep(pause_s)
-            pause_s = min(longest_s, pause_s * 2)
+            pause_s = _RETRY.after(pause_s)
         with suppress(OSError):  # the next agent would only repeat the step
             self._marker.unlink()
         self._node.program_changed(ProgramState.UNDRAINED)

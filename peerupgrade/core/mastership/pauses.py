@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from peerupgrade.base.backoff import Backoff
+
 RETRY_S = 0.2
 PAUSE_S = 1.0  # after a failure, and between reads without a subscription
-_REFUSED_PAUSE_S_MAX = 5.0
+_REFUSED = Backoff(RETRY_S, 5.0)
 
 
 @dataclass(slots=True)
@@ -23,7 +25,7 @@ class Pauses:
 
         The pause grows with each refusal, because the master may well make the same decision again.
         """
-        until_s = now + min(_REFUSED_PAUSE_S_MAX, RETRY_S * 2 ** min(self.refusals, 10))
+        until_s = now + _REFUSED.pause_s(self.refusals + 1)
         self.refusals += 1
         self.decisions_until_s = until_s  # mutant: refused pause
         return until_s

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.messages.effects import CallStore, Requester
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.chance import Rng
 
-_RETRY_S = (0.1, 2.0)
+_RETRY = Backoff(0.2, 2.0)
 
 
 @dataclass(slots=True)
@@ -49,8 +50,7 @@ class Calls:
     def back_off(self, rng: Rng) -> float:
         """Return the seconds to wait after a failure, which grow with each further one."""
         self.must_read, self._retries = True, self._retries + 1
-        low, high = _RETRY_S
-        return min(high, low * 2.0 ** min(self._retries, 10)) * rng.uniform(0.5, 1.0)
+        return _RETRY.pause_s(self._retries) * rng.uniform(0.5, 1.0)
 
     def forget_failures(self) -> None:
         """Note that the store answers again."""

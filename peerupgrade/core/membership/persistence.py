@@ -13,13 +13,14 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.messages.effects import Effect, Persist, PersistedState, Timer
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.versions import Version
 
-_RETRY_S = (1.0, 10.0)
+_RETRY = Backoff(1.0, 10.0)
 EARLIER_TOKENS = 8
 
 
@@ -79,8 +80,7 @@ class Persistence:
     def retry_later(self, now: float) -> Effect:
         """Return the timer for another attempt to save to disk, after a growing pause."""
         self.failures += 1
-        low, high = _RETRY_S
-        wait_s = min(high, low * 2 ** min(self.failures - 1, 10)) * self.rng.uniform(0.5, 1.0)
+        wait_s = _RETRY.pause_s(self.failures) * self.rng.uniform(0.5, 1.0)
         return self.timers.set(Timer.RETRY_SWITCH, now + wait_s)
 
     def begin_new_start(self, confirmed: Version | None = None) -> list[Effect]:

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages.effects import (
     Drain,
@@ -30,7 +31,7 @@ from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.schemes import disputed_version
 from peerupgrade.core.model.versions import Behaviour, Version
 
-_RETRY_S = (1.0, 30.0)
+_RETRY = Backoff(1.0, 30.0)
 
 
 @dataclass(slots=True)
@@ -90,8 +91,7 @@ class OperatingState:
         """Note that a callback for a new version has failed; return the seconds until a retry."""
         self.switching = None
         self.failures += 1
-        low, high = _RETRY_S
-        return min(high, low * 2.0 ** min(self.failures - 1, 10))
+        return _RETRY.pause_s(self.failures)
 
     def delays_ms(self, now_s: float) -> tuple[int, int]:
         """Return the milliseconds since the last switch of versions began, and since it ended."""

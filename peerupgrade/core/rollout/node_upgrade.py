@@ -36,6 +36,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.health import EXITS_MAX, Prober
 from peerupgrade.core.membership.knowledge import Membership
@@ -62,7 +63,7 @@ from peerupgrade.core.rollout.turns import drain_waits, is_stopped, short_note, 
 _STEPS = tuple(step for step in TurnStep if step is not TurnStep.PREPARE)  # see `NodePreparation`
 _AFTER_INSTALL = (TurnStep.RETURN, TurnStep.UNDRAIN)
 _GETS_WORK = (TurnStep.DRAIN, TurnStep.UNDRAIN)
-_UNDRAIN_RETRY_S = (5.0, 300.0)
+_UNDRAIN_RETRY = Backoff(5.0, 300.0)
 _PREPARES = "it waits for the prepare step"
 
 
@@ -400,8 +401,7 @@ class NodeUpgrade:
         failed = drained.step is TurnStep.UNDRAIN
         if failed and self._started_here == _attempt_key(drained):  # mutant: turn again
             if self._waits_until_s is None:
-                low, high = _UNDRAIN_RETRY_S
-                return self._wait_until(now + min(high, low * 2 ** min(drained.attempt - 1, 10)))
+                return self._wait_until(now + _UNDRAIN_RETRY.pause_s(drained.attempt))
             if now < self._waits_until_s:  # mutant: turn never again
                 return []
         attempt = drained.attempt + failed

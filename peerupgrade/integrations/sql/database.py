@@ -23,6 +23,7 @@ import sqlalchemy as sa
 from sqlalchemy.exc import OperationalError, SQLAlchemyError
 
 from peerupgrade.adapters.threads import in_thread
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.boundary import boundary
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.data.pace import Pace
@@ -57,7 +58,8 @@ _T = TypeVar("_T")
 
 _ANSWER_S = 10.0
 _ATTEMPTS = 5
-_POLL_S, _RETRY_MAX_S = 1.0, 30.0
+_POLL_S = 1.0
+_RETRY = Backoff(_POLL_S, 30.0)
 _FILLING = "Filling new columns before this release serves."
 _WAITING = (
     "%s: It does not serve yet, because it cannot apply the revision %s (%s). It keeps trying, and"
@@ -234,7 +236,7 @@ class SqlDatabase:
                     if (reason := self._explained(error)) != told:
                         _log.error(_WAITING, name, missing[0].id, told := reason)
                 # Each attempt may lock a table of the running release for a moment.
-                due_s, retry_s = clock() + retry_s, min(2 * retry_s, _RETRY_MAX_S)
+                due_s, retry_s = clock() + retry_s, _RETRY.after(retry_s)
             await self._pause()
             with suppress(SQLAlchemyError):
                 state = await self._state()

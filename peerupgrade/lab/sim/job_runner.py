@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from functools import partial
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import effects, inputs
 from peerupgrade.lab.sim.checks.judging import ViolationError
@@ -81,7 +82,7 @@ class JobRunner:
             if machine not in self.broken:
                 self._watch(machine, start, began_s, 1.0)
                 return
-            self._watch(machine, start, agenda.now_s + pause_s, min(2 * pause_s, 30.0))
+            self._watch(machine, start, agenda.now_s + pause_s, Backoff(1.0, 30.0).after(pause_s))
             failed = inputs.MasterJobExited(JOB, "broken", agenda.now_s - began_s, pause_s)
             self.world.feed(machine, failed)
 

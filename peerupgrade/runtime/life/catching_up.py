@@ -11,6 +11,7 @@ import logging
 from collections.abc import Sequence
 from functools import partial
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.messages.inputs import ContractionWaits
@@ -86,7 +87,7 @@ class CatchingUp:
             except Exception as error:  # noqa: BLE001 - migrations may raise anything
                 wait = Wait(_failure(error), needs_operator=True)
                 # Each attempt may lock a table for a moment.
-                pause_s, retry_s = retry_s, min(2 * retry_s, _PAUSE_MAX_S)
+                pause_s, retry_s = retry_s, Backoff(_PAUSE_S, _PAUSE_MAX_S).after(retry_s)
             self._report(database.name, wait)
             await finishes_within(waiters.until(partial(self._differs_from, situation)), pause_s)
 

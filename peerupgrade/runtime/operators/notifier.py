@@ -9,6 +9,7 @@ import asyncio
 import logging
 from dataclasses import dataclass, field
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.explain.notifications import (
     BLOCKED,
     POSITION,
@@ -35,7 +36,7 @@ log = logging.getLogger("peerupgrade")
 _LOOK_S = 10.0  # between checks of blockers, which become overdue without any change
 # A pause after each change. A raise consists of several changes, and must not be slowed down.
 _SETTLE_S = 0.2
-_AGAIN_S = (1.0, 300.0)
+_AGAIN = Backoff(1.0, 300.0)
 _BUSY_MAX_S = 3600.0
 _GIVEN_UP_MS = 24 * 3600 * 1000
 _PAGE, _ALL = 100, 20_000
@@ -52,7 +53,7 @@ class Notifier:
     wanted: Notifying
     operations: Operations
     _notified: Notified = field(default_factory=dict)
-    _repeat_after_s: float = _AGAIN_S[0]
+    _repeat_after_s: float = _AGAIN.first_s
     _repeat_at_s: float = 0.0  # by the clock of the event loop
     _busy_until_s: float = 0.0  # the receiver has asked for a pause
     _busy: str = ""  # the text of that request
@@ -67,7 +68,7 @@ class Notifier:
                     await self._look()
             except PeerUpgradeError as error:  # the store is down, which `peerupgrade why` reports
                 log.debug("cannot look for notifications: %s", error)
-                await asyncio.sleep(_AGAIN_S[0])
+                await asyncio.sleep(_AGAIN.first_s)
 
     def _is_master(self) -> bool:
         return self.operations.core.master.epoch > 0
@@ -121,7 +122,7 @@ class Notifier:
         why = await self._failure(notification)
         if why:
             note = note | failure_note(notification, why)
-            self._repeat_later(_AGAIN_S[0])
+            self._repeat_later(_AGAIN.first_s)
         await self._note(note)
 
     async def _repeat(self, now_ms: int) -> None:
@@ -135,7 +136,7 @@ class Notifier:
             elif not self._is_master() or await self._failure(notification):
                 continue
             await self._note(dict.fromkeys(failure_note(notification), ""))
-        self._repeat_later(min(_AGAIN_S[1], self._repeat_after_s * 2))
+        self._repeat_later(_AGAIN.after(self._repeat_after_s))
 
     def _repeat_later(self, after_s: float) -> None:
         self._repeat_after_s = after_s

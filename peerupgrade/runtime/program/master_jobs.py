@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeAlias
 
+from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.messages.effects import RunMasterJobs
 from peerupgrade.core.messages.inputs import Input, MasterJobExited, MasterJobsEnded
@@ -20,7 +21,7 @@ MasterJob: TypeAlias = Callable[[int], Awaitable[Any]]
 
 _log = logging.getLogger("peerupgrade")
 
-_PAUSE_S, _PAUSE_S_MAX = 1.0, 30.0  # before a failed job runs again
+_RETRY = Backoff(1.0, 30.0)  # before a failed job runs again
 _PATIENCE_S_MIN = 10.0  # until a job that has not ended is cancelled again
 
 
@@ -77,7 +78,7 @@ class MasterJobRunner:
             if name not in self._wanted:
                 self._wanted.add(name)
                 _log.info("Starting the master job %r with epoch %d.", name, order.epoch)
-                self._start(name, order.epoch, _PAUSE_S)
+                self._start(name, order.epoch, _RETRY.first_s)
 
     def stop(self) -> None:
         """Cancel the jobs."""
@@ -117,14 +118,14 @@ class MasterJobRunner:
                 self._feed(MasterJobsEnded())
             return
         ran_s = self._loop.time() - began_s
-        pause_s = _PAUSE_S if ran_s > _PAUSE_S_MAX else pause_s
+        pause_s = _RETRY.first_s if ran_s > _RETRY.longest_s else pause_s
         if error is not None:
             failed = "The master job %r has failed, and will run again in %.0f s."
             _log.error(failed, name, pause_s, exc_info=error)
         elif task.cancelled():  # some programs cancel all tasks
             error = asyncio.CancelledError("the program has cancelled the job's task")
         if error is not None:
-            again = partial(self._start, name, epoch, min(2 * pause_s, _PAUSE_S_MAX))
+            again = partial(self._start, name, epoch, _RETRY.after(pause_s))
             self._timers[name] = self._loop.call_later(pause_s, again)
         self._feed(MasterJobExited(name, "" if error is None else _told(error), ran_s, pause_s))
 
