@@ -250,11 +250,8 @@ class NodeWorker:
         )
         if cause := next(filter(None, causes), None):
             self._failing_s, self._failure = self._failing_s or time.monotonic(), str(cause)
-            if NO_FREE_CONNECTION in self._failure:  # to keep trying would lock other clients out
-                raise UnavailableError(
-                    self._failure, hint="use fewer nodes, or increase its maxclients"
-                )
-            if time.monotonic() >= self._failing_s + self._endures_s:
+            is_full = NO_FREE_CONNECTION in self._failure  # more tries would lock other clients out
+            if is_full or time.monotonic() >= self._failing_s + self._endures_s:
                 raise UnavailableError(self._failure)
 
     async def operating(self) -> list[str | None]:
