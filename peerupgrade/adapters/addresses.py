@@ -36,13 +36,10 @@ _MAPPED = "::ffff:"  # prefix of an IPv4 address on an IPv6 socket
 
 
 async def resolve(join: Sequence[str], timeout_s: float = RESOLVE_S) -> list[str]:
-    """Resolve the `host:port` entries of the setting `join` to IP addresses with their ports.
+    """Resolve the entries of `join` to IP addresses with ports, all within `timeout_s`.
 
-    The setting lists other nodes to contact. A host name may have several addresses. A name that
-    cannot be resolved is logged and skipped. `timeout_s` is the limit for all lookups together.
-
-    Raises:
-        ConfigError: An entry does not have the form `host:port`.
+    A name without an address is logged and skipped. An entry that is not `host:port` raises
+    `ConfigError`.
     """
     entries = [split_address(entry) for entry in join]
     lookups = [asyncio.create_task(_addresses_at(host, port)) for host, port in entries]
@@ -97,11 +94,7 @@ async def addresses_of(host: str) -> list[str]:
 
 
 async def resolve_one(what: str, address: str) -> SocketAddress:
-    """Resolve `host:port` to its first IP address and the port. `what` names the setting.
-
-    Raises:
-        ConfigError: The host has no address.
-    """
+    """Return the first IP address and port of the setting `what`, or raise `ConfigError`."""
     host, port = split_address(address)
     try:
         async with asyncio.timeout(RESOLVE_S):
@@ -115,12 +108,9 @@ async def resolve_one(what: str, address: str) -> SocketAddress:
 
 
 def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
-    """Bind a UDP and a TCP socket to the same port. Port 0 chooses one that is free for both.
+    """Return a UDP and a listening TCP socket on the same port, or raise `ConfigError`.
 
-    Return the UDP socket, and the TCP socket, which already listens.
-
-    Raises:
-        ConfigError: The address cannot be used.
+    Port 0 chooses one that is free for both.
     """
     for attempt in range(_BIND_ATTEMPTS):
         listener = bind_one("gossip", socket.SOCK_STREAM, host, port)
@@ -142,17 +132,10 @@ def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
 def bind_one(
     what: str, kind: socket.SocketKind, host: str, port: int, *, joins: bool = False
 ) -> socket.socket:
-    """Create a non-blocking socket, and bind it to an address.
+    """Bind a non-blocking socket for the listener `what`, or raise `ConfigError`.
 
-    Args:
-        what: The name of the listener, for the error message.
-        kind: UDP or TCP.
-        host: An IP address; `::` includes IPv4.
-        port: The port, or 0 for any free one.
-        joins: Whether to share the address with another socket of this process that already has it.
-
-    Raises:
-        ConfigError: The address cannot be used.
+    The host `::` includes IPv4. With `joins`, the socket shares its address with another one of
+    this process.
     """
     if host == "::" and not socket.has_dualstack_ipv6():
         host = "0.0.0.0"  # noqa: S104

@@ -48,11 +48,7 @@ async def source_towards_store(store: str, listen: str) -> str | None:
 
 
 async def check_advertised(settings: Settings) -> None:
-    """Check the gossip address that a node would advertise, and log a warning if it is doubtful.
-
-    Raises:
-        ConfigError: Other machines cannot reach the node at that address.
-    """
+    """Warn of a doubtful gossip address; raise `ConfigError` if no other machine can reach it."""
     if not settings.gossip or not (settings.advertise or follows_store(settings)):
         return
     bound, _ = await resolve_one("gossip", settings.gossip)

@@ -45,13 +45,7 @@ _BLOCK_BYTES = 4096  # an interrupted write damages no other block
 
 
 def open_state_directory(directory: Path) -> int:
-    """Open a node's state directory, creating it if necessary, and make it private to this user.
-
-    Return a file descriptor of the directory.
-
-    Raises:
-        DiskError: The directory cannot be created or opened.
-    """
+    """Return a descriptor of a state directory, made private to this user, or raise `DiskError`."""
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)  # it may have existed with wider permissions
@@ -81,13 +75,7 @@ def has_persisted_state(directory: Path) -> bool:
 
 
 def read_state(directory: Path) -> PersistedState:
-    """Return the node state that was last saved in a directory, or an empty state.
-
-    This is safe while the node is running.
-
-    Raises:
-        DataError: The saved state cannot be read.
-    """
+    """Read the state like `FileDisk.load`, which is safe even while the node is running."""
     path, read = directory / _FILE, persisted_from_bytes
     if not path.exists():  # an older release may have saved it
         path = path.with_name(first_format.STATE_FILE)
@@ -138,10 +126,7 @@ def is_in_use(directory: Path) -> bool:
 
 
 class NoDisk:
-    """A stand-in for the disk that saves nothing, for an ephemeral node.
-
-    Such a node never restarts, so it needs no saved state.
-    """
+    """A stand-in for the disk that saves nothing, because an ephemeral node never restarts."""
 
     def load(self) -> PersistedState:
         """Return an empty state."""
@@ -182,19 +167,11 @@ class FileDisk:
         return self._directory_fd
 
     def load(self) -> PersistedState:
-        """Return the last saved state, or an empty one.
-
-        Raises:
-            DataError: The saved state cannot be read.
-        """
+        """Return the last saved state or an empty one; raise `DataError` if it is unreadable."""
         return read_state(self._path.parent)
 
     def save(self, state: PersistedState) -> None:
-        """Save the node's state durably: on return, it survives a crash of the machine.
-
-        Raises:
-            OSError: The state could not be written. The previous state is kept.
-        """
+        """Save the state so that it survives a crash, or raise `OSError` and keep the old one."""
         payload = persisted_to_bytes(state)
         try:
             if not self._slot_bytes:

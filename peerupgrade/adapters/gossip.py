@@ -64,13 +64,10 @@ _PAUSE_S = 0.1  # when the process has no free file descriptors
 async def gossip_link(
     settings: Settings, store: StoreClient | None = None
 ) -> AsyncIterator[GossipLink | None]:
-    """Open a node's gossip sockets for the duration of a block, and yield the link to them.
+    """Yield a node's link for gossip, or None if the settings turn that off.
 
-    If the settings turn it off, None is yielded. `store` supplies the key if the settings ask for
-    that; without it, the link is only good for checking the settings.
-
-    Raises:
-        ConfigError: The address cannot be used, or the keyring cannot be read.
+    `store` supplies the key if the settings ask for that; without it, the link is only good for
+    checking the settings. An unusable address or keyring raises `ConfigError`.
     """
     if not settings.gossip:
         yield None
@@ -185,15 +182,7 @@ class GossipLink:
         return self._traffic
 
     async def start(self, receive: Receive) -> None:
-        """Start receiving gossip.
-
-        A second call only replaces `receive`.
-
-        Args:
-            receive: The function to call with each packet and the `host:port` that it came from. If
-                the packet came over TCP, that port is a temporary one and cannot be used for
-                replies.
-        """
+        """Start receiving gossip; see `ports.Transport.start`."""
         has_started, self._receive = self._receive is not None, receive
         if has_started:
             return
@@ -222,15 +211,7 @@ class GossipLink:
     # --- sending ----------------------------------------------------------------------------------
 
     def send(self, to: str, packet: Packet) -> None:
-        """Send a packet directly to another node, without waiting.
-
-        A failure is counted instead of raised.
-
-        Args:
-            to: A `host:port` with an IP address, because a name would have to be resolved first.
-            packet: The packet. If it carries more heartbeats (announcements of a node's state) than
-                fit into a datagram, the last ones are left out.
-        """
+        """Send a packet without waiting; see `ports.Transport.send`."""
         if self._is_closed:
             return
         try:
@@ -350,10 +331,7 @@ class GossipLink:
             del self._streams_by_source[host]
 
     async def _read_frame(self, stream: socket.socket) -> bytes:
-        """Read one packet's bytes from a TCP connection, until the peer closes it.
-
-        The end of the connection marks the end of the packet, so no length field has to be trusted.
-        """
+        """Read one packet until the peer closes the connection, so that no length is trusted."""
         frame = bytearray()
         try:
             async with asyncio.timeout(STREAM_S):

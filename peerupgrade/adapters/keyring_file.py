@@ -43,11 +43,7 @@ class KeyringFile:
         self._loaded: _FileState | None = None
 
     def load(self) -> Keyring:
-        """Read the keys that encrypt the packets between nodes from the file.
-
-        Raises:
-            ConfigError: The file cannot be read, other users can read it, or it is not a keyring.
-        """
+        """Read the keys; raise `ConfigError` if that fails, or if other users can read them."""
         self._loaded = self._file_state()
         keys = [line for _, line in entries(self._read())]
         keep_secret(*keys)
@@ -57,11 +53,7 @@ class KeyringFile:
             raise ConfigError(f"{self.path}: {error.args[0]}", hint=error.hint) from None
 
     def changed(self) -> Keyring | None:
-        """Read the encryption keys again if their file has changed.
-
-        Returns:
-            The keys; None if the file is unchanged or cannot be read. An error is logged once.
-        """
+        """Return the keys if their file has changed, or else None. An error is logged once."""
         if self._file_state() == self._loaded:
             return None
         try:
@@ -78,11 +70,7 @@ class KeyringFile:
         return keyring
 
     def save(self, keyring: Keyring) -> None:
-        """Replace the file atomically with the given keys, and keep its owner and its mode.
-
-        Raises:
-            ConfigError: The file cannot be written. The previous file is kept.
-        """
+        """Replace the file atomically, keeping its owner and mode, or raise `ConfigError`."""
         text = _HEADER + "".join(f"{key.to_text()}\n" for key in keyring.keys)
         try:
             fd, draft = tempfile.mkstemp(dir=self.path.parent)  # its mode is 0600

@@ -52,10 +52,7 @@ _OLDER, _NEWER = (_RETURN, 0, 0, 0), (_RETURN, 0, 0, 1)  # by the order of `list
 
 
 class ListeningSockets:
-    """The listening sockets that an agent hands to one release of its program.
-
-    Each has an address, which is HOST:PORT or the path of a Unix socket.
-    """
+    """The TCP and Unix sockets that an agent hands to one release of its program."""
 
     def __init__(self, sockets: Mapping[str, socket.socket]) -> None:
         self._sockets = sockets
@@ -65,18 +62,10 @@ class ListeningSockets:
     def open(
         cls, addresses: Iterable[str], older: ListeningSockets | None = None
     ) -> ListeningSockets:
-        """Open listening sockets for a new release of the program.
+        """Open listening sockets for a new release of the program, or raise `ConfigError`.
 
-        Clients reach the new sockets only once `take_over` is called, which switches them over from
-        the running release. The exception is a TCP port on which the running release does not
-        listen, which is reachable at once.
-
-        Args:
-            addresses: The addresses on which the program is to listen.
-            older: The sockets of the running release, which get all connections until the takeover.
-
-        Raises:
-            ConfigError: An address cannot be used, for example because something listens there.
+        The running release's sockets, `older`, get all clients until `take_over` is called. Only a
+        TCP port that they lack is reachable at once.
         """
         sockets: dict[str, socket.socket] = {}
         opened, known = cls(sockets), {} if older is None else older._sockets  # noqa: SLF001
@@ -91,13 +80,9 @@ class ListeningSockets:
 
     @classmethod
     def check(cls, addresses: Iterable[str], *, is_in_use: bool) -> None:
-        """Check that a program could listen on these addresses now.
+        """Raise `ConfigError` unless a program could listen on these addresses now.
 
-        Pass `is_in_use` if this node's own program may be running. An address that is taken is then
-        not an error.
-
-        Raises:
-            ConfigError: An address cannot be used.
+        Pass `is_in_use` if this node's own program may be running, and so may have taken them.
         """
         for name in addresses:
             try:
@@ -110,10 +95,7 @@ class ListeningSockets:
 
     @classmethod
     def inherited(cls, descriptors: Mapping[str, int]) -> ListeningSockets:
-        """Wrap listening sockets that this process has inherited as open file descriptors.
-
-        `descriptors` maps the address of each socket to its file descriptor.
-        """
+        """Wrap inherited listening sockets, which are given as descriptors by address."""
         return cls({name: socket.socket(fileno=fd) for name, fd in descriptors.items()})
 
     @property
@@ -139,13 +121,9 @@ class ListeningSockets:
         )
 
     def probe(self, target: tuple[Any, ...]) -> socket.socket:
-        """Make a client socket for a health check of a new release that gets no clients yet.
+        """Make the only client socket that reaches a new release before its takeover.
 
-        A connection from this socket reaches the new release, while all others still reach the old
-        one.
-
-        Args:
-            target: The address to connect to, as an item of the result of `getaddrinfo`.
+        `target` is an item of the result of `getaddrinfo`.
         """
         family, kind, protocol, _, address = target
         made = socket.socket(family, kind, protocol)
@@ -165,10 +143,7 @@ class ListeningSockets:
 
     @contextmanager
     def connection(self, address: str) -> Iterator[None]:
-        """Keep an idle test connection to the listening socket at `address` open during a block.
-
-        The connection reaches this release's socket even while clients still go to the old release.
-        """
+        """Keep an idle connection to this release's socket open, even before its takeover."""
         target = self.target(address)
         family = socket.AF_UNIX
         if not isinstance(target, str):
@@ -218,10 +193,7 @@ def is_path(address: str) -> bool:
 
 
 def temporary_path(path: str) -> str:
-    """Return the temporary path of a new release's Unix socket.
-
-    The socket is renamed to `path` when the new release replaces the old one.
-    """
+    """Return the path that a new release's Unix socket has until its takeover."""
     return f"{path}.next"
 
 
@@ -321,11 +293,7 @@ def _are_waiting(sockets: Iterable[socket.socket]) -> bool:
 
 
 def _lets_in(host: str, port: int) -> _Filter:
-    """Build a kernel (BPF) filter that chooses between two listening sockets with one address.
-
-    The client at `host` and `port` reaches the new release's socket. All other clients still reach
-    the old release's.
-    """
+    """Build a BPF filter that sends only this client to the new one of two listening sockets."""
     source = ip_address(host)
     is_v4 = source.version == 4
     version, source_end, ports = (0x45, 16, 20) if is_v4 else (0x60, 24, 40)
@@ -341,11 +309,7 @@ def _lets_in(host: str, port: int) -> _Filter:
 
 
 def _attach(to: socket.socket, program: _Filter) -> None:
-    """Install the BPF filter that chooses among all listening sockets with the same address.
-
-    Raises:
-        ConfigError: The system has no such filters.
-    """
+    """Install a BPF filter for all sockets with this address, or raise `ConfigError`."""
     code = ctypes.create_string_buffer(
         b"".join(struct.pack("HBBI", *instruction) for instruction in program)
     )

@@ -123,11 +123,7 @@ class MemoryCluster:
         return reply
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Subscribe to the store's broadcasts, and return a function that unsubscribes.
-
-        With `members`, `receive` gets the changes of members. Otherwise it gets the changes of the
-        cluster's own state, such as its versions.
-        """
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes."""
         subscriber = (receive, members)
         self._subscribers.append(subscriber)
         self._deliver(receive, Subscribed())
@@ -183,11 +179,7 @@ class Server(Protocol):
         ...
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Subscribe to the store's broadcasts, and return a function that unsubscribes.
-
-        With `members`, `receive` gets the changes of members. Otherwise it gets the changes of the
-        cluster's own state, such as its versions.
-        """
+        """Subscribe as `ports.Bus.listen` does, and return a function that unsubscribes."""
         ...
 
 
@@ -206,30 +198,18 @@ class MemoryStore:
         self._cluster.acknowledge(message)
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the cluster's history, newest first, with ids.
-
-        Raises:
-            UnavailableError: The store is down.
-        """
+        """Return the newest entries of the history; see `ports.Store.history`."""
         if self._cluster.down:
             raise UnavailableError("cannot read the history: the store is down")
         numbered = reversed(list(enumerate(self._cluster.state.history, 1)))
         return [{"id": f"{number}-0", **entry} for number, entry in islice(numbered, count)]
 
     async def read_notes(self, book: str) -> dict[str, str]:
-        """Return a named set of notes that nodes keep in the store, such as sent notifications.
-
-        Raises:
-            UnavailableError: The store is down.
-        """
+        """Return a set of notes; see `ports.Store.read_notes`."""
         return dict(self._notes(book))
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
-        """Add or change entries in a named set of notes. An empty text removes an entry.
-
-        Raises:
-            UnavailableError: The store is down.
-        """
+        """Change a set of notes; see `ports.Store.write_notes`."""
         notes = self._notes(book)
         notes |= changes
         for key in [key for key, text in notes.items() if not text]:
@@ -275,11 +255,7 @@ class MemoryBus:
         self._cluster = cluster
 
     async def listen(self, receive: Receive, *, members: bool) -> None:
-        """Pass each of the store's broadcasts to `receive`, until cancelled.
-
-        With `members`, these are the changes of members. Otherwise they are the changes of the
-        cluster's own state, such as its versions.
-        """
+        """Receive broadcasts until cancelled; see `ports.Bus.listen`."""
         unsubscribe = self._cluster.subscribe(receive, members=members)
         try:
             await asyncio.get_running_loop().create_future()  # never done
@@ -304,11 +280,7 @@ class MemoryDisk:
         return self.state
 
     def save(self, state: PersistedState) -> None:
-        """Keep the node's state in memory.
-
-        Raises:
-            OSError: The disk is full.
-        """
+        """Keep the node's state in memory, or raise `OSError` if the disk is full."""
         if self.full:
             raise OSError(errno.ENOSPC, "No space left on device")
         self.state = state

@@ -25,31 +25,19 @@ class Store(Protocol):
     """The store that all nodes share, which holds the cluster's state and the shared data."""
 
     async def call(self, request: Request) -> Reply:
-        """Send a request to the store, at most once, and return its reply.
+        """Send a request to the store at most once, and return its reply.
 
-        Returns:
-            The reply, or `Failed` if there was none. The request may still have been executed then.
-
-        Raises:
-            ConfigError: The settings are wrong, for example the password.
+        Without one, the result is `Failed`, although the request may have been executed. Wrong
+        settings, such as the password, raise `ConfigError`.
         """
         ...
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
-        """Tell the master that this member knows that the acting version is about to rise.
-
-        This method does not wait, and the message may be lost.
-        """
+        """Acknowledge a lifted floor to the master, without waiting. The message may be lost."""
         ...
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the log of the cluster's changes, newest first.
-
-        Each entry is a dictionary of its fields, including its `id`.
-
-        Raises:
-            UnavailableError: The store does not answer.
-        """
+        """Return the last `count` entries with ids, newest first, or raise `UnavailableError`."""
         ...
 
     async def read_notes(self, book: str) -> dict[str, str]:
@@ -66,11 +54,7 @@ class Store(Protocol):
         ...
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
-        """Add or change entries in a named set of notes. An empty text removes an entry.
-
-        Raises:
-            UnavailableError: The store does not answer.
-        """
+        """Change notes, or raise `UnavailableError`. An empty text removes a note."""
         ...
 
     async def refusal(self) -> Failed | None:
@@ -92,10 +76,7 @@ class LockServer(Protocol):
     failure: Failed | None
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Ask the server once to grant, extend or release the lock that makes a node the master.
-
-        The reply's `answered` is False if the server did not answer in time.
-        """
+        """Send one request about the master's lock; the reply says whether it was `answered`."""
         ...
 
     async def aclose(self) -> None:
@@ -174,25 +155,16 @@ class Transport(Protocol):
         ...
 
     async def start(self, receive: Callable[[Packet, str], None]) -> None:
-        """Start receiving gossip.
+        """Pass each packet to `receive`, with a `host:port` on which perhaps nothing listens.
 
         A second call only replaces `receive`.
-
-        Args:
-            receive: The function to call with each packet and the `host:port` that it came from,
-                which may be a port on which nothing listens.
         """
         ...
 
     def send(self, to: str, packet: Packet) -> None:
-        """Send a packet directly to another node, without waiting.
+        """Send a packet to an IP address and port, without waiting for that or for a lookup.
 
-        A failure is counted instead of raised.
-
-        Args:
-            to: A `host:port` with an IP address.
-            packet: The packet. If it carries more heartbeats (announcements of a node's state) than
-                fit into a datagram, the last ones are left out.
+        A failure is counted instead of raised. Heartbeats that do not fit a datagram are left out.
         """
         ...
 
@@ -205,19 +177,11 @@ class Disk(Protocol):
     """The place where one node saves the state that must survive its restart."""
 
     def load(self) -> PersistedState:
-        """Return the last saved state, or an empty one.
-
-        Raises:
-            DataError: The saved state cannot be read.
-        """
+        """Return the last saved state or an empty one; raise `DataError` if it is unreadable."""
         ...
 
     def save(self, state: PersistedState) -> None:
-        """Save the node's state durably: on return, it survives a crash of the machine.
-
-        Raises:
-            OSError: The state could not be written.
-        """
+        """Save the state so that it survives a crash of the machine, or raise `OSError`."""
         ...
 
 

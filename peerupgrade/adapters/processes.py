@@ -19,18 +19,11 @@ from peerupgrade.adapters.threads import has_green_threads
 def die_with_parent(
     parent: int, number: signal.Signals = signal.SIGTERM
 ) -> Callable[[], None] | None:
-    """Return a `preexec_fn` that makes the kernel end the child when its parent dies.
+    """Return a `preexec_fn` that signals the child when `parent` dies; None except on Linux.
 
     Code between fork and exec can deadlock on a lock that another thread held at the fork. The
     returned function needs no lock: the C library is already loaded, and it only makes two system
     calls.
-
-    Args:
-        parent: The process id of the parent.
-        number: The signal that the child gets.
-
-    Returns:
-        The function, or None where the kernel offers no such signal (anywhere but on Linux).
     """
     if sys.platform != "linux":
         return None

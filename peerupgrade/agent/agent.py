@@ -82,15 +82,9 @@ _SAME_SIGNAL_S = 2.0
 
 
 def run_agent(options: Mapping[str, Any], file: str | None, *, check: bool = False) -> ExitCode:
-    """Run an agent until a signal or the cluster stops it, and return the exit code.
+    """Run an agent until it is stopped, and return the exit code or raise `PeerUpgradeError`.
 
-    Args:
-        options: The settings given on the command line, by name.
-        file: The path of the TOML file with settings, or None for the default file.
-        check: If true, only validate the settings, without starting a node.
-
-    Raises:
-        PeerUpgradeError: The agent could not start or continue.
+    `options` and `file` go to `read_configuration`. With `check`, the settings are only validated.
     """
     handover, manager = received_handover(), ServiceManager()
     if check:
@@ -143,19 +137,11 @@ def _read_agent(
 
 
 async def _read_at_start(read: ReadInstalled, directory: Path, lowest: str) -> tuple[str, str]:
-    """Read this node's installed version, and the oldest version it supports, at the start.
+    """Return the installed and the lowest supported version, or raise `PeerUpgradeError`.
 
     If an interrupted installation has left them unreadable, the agent must start all the same,
-    because nothing else can reinstall the earlier version. That earlier version is then returned as
-    the installed one.
-
-    Args:
-        read: The function that reads both versions.
-        directory: The state directory of the node.
-        lowest: The lowest supported version to report after an interrupted installation.
-
-    Raises:
-        PeerUpgradeError: The versions cannot be read, and no installation was interrupted.
+    because nothing else can reinstall the earlier version. The result then has that version, from
+    the state in `directory`, and `lowest`.
     """
     try:
         return await read()
@@ -240,11 +226,7 @@ class Agent:
         self._node: AgentNode
 
     async def check(self) -> None:
-        """Check whether an agent could start with the settings, or replace the running one.
-
-        Raises:
-            PeerUpgradeError: An agent with these settings would fail.
-        """
+        """Raise `PeerUpgradeError` unless an agent could start, or replace the running one."""
         settings, earlier = self.settings, self._handover
         if earlier.node and earlier.node != _identity(settings):
             raise ConfigError(
@@ -265,11 +247,7 @@ class Agent:
         return missing_programs(self._own, brought, self.settings.installed)
 
     async def _build(self, settings: Settings) -> AgentNode:
-        """Check the connection settings and build the node, for a start or for `--check`.
-
-        Raises:
-            ConfigError: A setting cannot be used.
-        """
+        """Build the node for a start or for `--check`, or raise `ConfigError` about a setting."""
         held = self._handover.held
         if not held and is_in_use(state_directory(settings)):  # checked beside a running agent
             held = (settings.listen, settings.gossip)
@@ -277,11 +255,7 @@ class Agent:
         return self._compose(settings)
 
     async def run(self) -> ExitCode:
-        """Run the agent until a signal or the cluster ends it, and return the exit code.
-
-        Raises:
-            PeerUpgradeError: The node could not start or continue.
-        """
+        """Run until the end, and return the exit code or raise the node's `PeerUpgradeError`."""
         self._catch_signals()
         async with AsyncExitStack() as stack:
             if os.getpid() == 1:
@@ -382,11 +356,7 @@ class Agent:
         stack.callback(alive.cancel)
 
     async def _with_installed(self) -> Settings:
-        """Return a copy of the settings with the installed version filled in.
-
-        Before the version is read, any upgrade commands that an earlier agent left running are
-        ended.
-        """
+        """End any commands that an earlier agent has left, then fill in the installed version."""
         directory = state_directory(self.settings)
         if not self.settings.ephemeral:
             with closing(FileDisk(directory)):  # fails while another agent runs
@@ -399,10 +369,7 @@ class Agent:
         return replace(self.settings, installed=installed, lowest_supported=lowest)
 
     def _compose(self, settings: Settings) -> AgentNode:
-        """Create the agent's node, and connect it to the program and the configured commands.
-
-        The upgrade steps, the health probes and the other commands become callbacks of the node.
-        """
+        """Create the agent's node, with the steps, probes and other commands as its callbacks."""
         continues = self._program is not None and self._program.is_adopted
         node = AgentNode(settings, continues=continues, read_store=self._reload.read_store)
         own = self._own
@@ -462,11 +429,7 @@ class Agent:
             )
 
     async def _until_end(self) -> None:
-        """Wait for a stop signal, or until the node ends by itself.
-
-        Raises:
-            PeerUpgradeError: The node has ended for this reason.
-        """
+        """Wait for a stop signal, or raise the `PeerUpgradeError` with which the node ends."""
         running = asyncio.create_task(self._run_node())
         signalled = asyncio.create_task(self._signalled.wait())
         supervising = [self._program.task] if self._program is not None else []
@@ -520,10 +483,7 @@ class Agent:
         os._exit(ExitCode.INTERRUPTED)
 
     def _hang_up(self) -> None:
-        """Handle SIGHUP by reading the installed version and the settings again.
-
-        If the signal came because the terminal of this process was closed, stop the agent instead.
-        """
+        """Read the installed version and the settings again, or stop if the terminal was closed."""
         if signals.has_lost_terminal():
             self._stop(signal.SIGHUP)
         else:
@@ -560,10 +520,7 @@ class Agent:
     # --- replacement ------------------------------------------------------------------------------
 
     async def _replace(self) -> None:
-        """Begin replacing this agent by the installed release of peerupgrade (SIGUSR2).
-
-        Nothing is replaced if that release rejects the settings.
-        """
+        """Begin handing over to the installed peerupgrade (SIGUSR2), if it accepts the settings."""
         async with self._reading:
             try:
                 handover = Handover(node=_identity(self.settings), held=self._held)

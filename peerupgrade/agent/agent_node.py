@@ -81,11 +81,7 @@ class AgentNode(Node):
         self._internals.role.supervision = supervision
 
     def let_releases_take_over(self) -> None:
-        """Set a flag that tells the node that its program is upgraded without a gap in service.
-
-        In such an upgrade, the agent starts the new release while the old one still serves. This
-        method starts nothing itself. Call it before the node starts.
-        """
+        """Tell the node, before it starts, that a new release starts while the old one serves."""
         self._internals.role.takes_over = True
 
     def remember_switches(self) -> None:
@@ -134,10 +130,7 @@ class AgentNode(Node):
         self._internals.read_installed_with(read)
 
     def on_every_raise(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Register a function that runs once for the cluster whenever the acting version rises.
-
-        `phase` says whether this hook runs before or after the rise.
-        """
+        """Register a hook that runs in this phase of every raise."""
         self._internals.application.hooks.register_command(phase, hook)
 
     def ask_lowest_supported_with(self, ask: Callable[[str], Awaitable[str]]) -> None:
@@ -160,11 +153,7 @@ class AgentNode(Node):
         self._read_labels = read
 
     async def reload_labels(self) -> None:
-        """Run the commands that print label values, and report changed labels to the cluster.
-
-        Raises:
-            ConfigError: A label cannot be read, or its value is too long or not valid text.
-        """
+        """Run the labels' commands and report changes; raise `ConfigError` for an unusable one."""
         assert self._read_labels is not None
         labels = await self._read_labels()
         if labels != self._read:
@@ -180,17 +169,9 @@ class AgentNode(Node):
             await asyncio.sleep(_LABELS_S)
 
     def change_settings(self, settings: Settings, changed: Collection[str]) -> None:
-        """Apply changed access tokens, labels and address to the running node; ignore the rest.
+        """Apply the tokens, labels and shown address among the `changed` settings.
 
-        The address is the one that is shown to operators and other nodes, by default the node's
-        URL.
-
-        Args:
-            settings: All settings, with their new values.
-            changed: The names of the settings that have changed.
-
-        Raises:
-            ConfigError: The new tokens cannot be read, so the old ones stay in force.
+        If the new tokens cannot be read, this raises `ConfigError`, and the old ones stay in force.
         """
         served = self._internals.served
         if TOKENS & set(changed) and served is not None:
@@ -229,11 +210,7 @@ class AgentNode(Node):
         return progress is not None and progress.stops_first
 
     async def has_slot_of_operator(self) -> bool:
-        """Ask the store whether an operator or a script holds the slot of this node.
-
-        Raises:
-            UnavailableError: The store does not answer.
-        """
+        """Ask whether an operator or a script has this node's slot, or raise `UnavailableError`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(self.settings.stop_timeout_s):
                 reply = await self._internals.connected.ports.store.call(ReadSnapshot())
@@ -267,13 +244,9 @@ class AgentNode(Node):
         await self._internals.wait_until(lambda: self.status().state is not NodeState.STARTING)
 
     async def disconnect(self) -> float:
-        """Give up the role of master and disconnect, while remaining a serving cluster member.
+        """Resign and disconnect, but remain a serving member, while the agent is replaced.
 
-        This is for an agent that is about to be replaced while its program keeps running.
-
-        Returns:
-            The time on the node's clock at which its membership expires unless it is renewed (the
-            end of its lease), or 0 if it never expires.
+        Return the end of the lease on the node's clock, or 0 without a lease.
         """
         if await self.operations.resign():
             await asyncio.sleep(_RELEASE_S)
@@ -282,10 +255,7 @@ class AgentNode(Node):
         return deadline_s
 
     def log_event(self, event: EventName, detail: str, sentence: str) -> None:
-        """Add an event to the log and to the event stream.
-
-        `detail` is a short text for programs, and `sentence` describes the event to people.
-        """
+        """Add an event to the log and to the event stream; see `NodeEvent`."""
         self._internals.publish(Emit(event, detail, sentence))
 
 

@@ -101,10 +101,7 @@ class Boards:
 
 
 def _put(viewer: asyncio.Queue[Board | None], board: Board | None) -> None:
-    """Queue a message for a viewer; if the queue is full, discard the unread messages first.
-
-    A `board` of None ends the viewer's stream of updates for the live page.
-    """
+    """Queue a board, or None for the end; if the queue is full, discard the unread ones."""
     if viewer.full():
         while not viewer.empty():
             viewer.get_nowait()

@@ -201,10 +201,7 @@ def _brief(concerns: Sequence[Concern], rollout: Rollout | None) -> str:
 def _headline_of_members(
     members: Iterable[Member] | None, now_ms: int | None, failed_starts: Sequence[str]
 ) -> Headline:
-    """Build the one-line summary of a cluster in which nothing blocks an upgrade.
-
-    The summary names nodes that have failed to start, and members that are not serving.
-    """
+    """Summarize a cluster without blockers, naming failed starts and members that do not serve."""
     registered = [member for member in members or () if member.registered is not False]
     down = [member for member in registered if member.state not in _UP]
     if not (down or failed_starts):

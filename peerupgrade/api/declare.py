@@ -83,11 +83,7 @@ class Endpoint(Generic[P, Q, R]):
         return issubclass(get_origin(self.response) or self.response, Probe)
 
     def make_request(self, *args: P.args, **kwargs: P.kwargs) -> Q:
-        """Build the endpoint's request object from the values of its fields.
-
-        Raises:
-            ConfigError: A text contains control characters.
-        """
+        """Build the endpoint's request; raise `ConfigError` if a text has control characters."""
         try:
             return self.request(*args, **kwargs)
         except ValueError as error:

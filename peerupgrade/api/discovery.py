@@ -80,14 +80,7 @@ def publish(cluster: str, name: str, url: str, token: str, certificate: str = ""
 
 
 def write_private_file(name: str, text: str) -> Path:
-    """Write a file that only this user can read, and return its path.
-
-    The file is called `name`, and is in the private directory that lists this user's running nodes.
-
-    Raises:
-        ConfigError: Another user owns the directory or can enter it.
-        OSError: The file could not be written.
-    """
+    """Write a private file beside those of `publish`, with the same errors; return its path."""
     directory = _private_directory()
     descriptor, draft = tempfile.mkstemp(dir=directory)  # its mode is 0600
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
@@ -107,8 +100,7 @@ def withdraw(path: Path) -> None:
 def find() -> list[Running]:
     """Return this user's running nodes on this machine, sorted by cluster and name.
 
-    Raises:
-        ConfigError: Another user owns the directory of the nodes' files or can enter it.
+    If another user owns their directory or can enter it, this raises `ConfigError`.
     """
     directory = directory_of_nodes()
     if directory.exists():

@@ -65,17 +65,7 @@ class Guard:
         self._limits = SourceLimits(_REQUESTS_PER_S, _REQUESTS_BURST)
 
     def check(self, request: web.Request, scope: Scope) -> str:
-        """Check that a request may use an endpoint that needs the level of access `scope`.
-
-        The request is refused if its token is insufficient, if it comes from another site's web
-        page, or if its client sends too many requests.
-
-        Returns:
-            The name of the request's token, or "" if there is no named token.
-
-        Raises:
-            HttpError: The request is not allowed.
-        """
+        """Raise `HttpError` unless a request may use `scope`; return its token's name, or ""."""
         if not self._loopback:
             self._check_rate(request)
         _check_origin(request)

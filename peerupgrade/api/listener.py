@@ -53,12 +53,9 @@ class Listener:
 
 
 async def open_listener(listen: str) -> Listener:
-    """Open listening sockets at an address of the form HOST:PORT.
+    """Open listening sockets at HOST:PORT, or raise `ConfigError`.
 
     The host `::` accepts both IPv6 and IPv4, or only IPv4 on a machine without IPv6.
-
-    Raises:
-        ConfigError: The address cannot be used.
     """
     host, port = split_address(listen)
     try:
@@ -71,10 +68,7 @@ async def open_listener(listen: str) -> Listener:
 
 
 async def _bind(host: str, port: int) -> list[socket.socket]:
-    """Listen at every IP address of a host name, skipping those that this machine lacks.
-
-    For example, `localhost` may resolve to ::1 on a machine without IPv6.
-    """
+    """Listen at every IP address of a name that this machine has; it may lack ::1, for example."""
     addresses = await asyncio.get_running_loop().getaddrinfo(
         host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
@@ -93,11 +87,7 @@ async def _bind(host: str, port: int) -> list[socket.socket]:
 
 
 async def check_listen(listen: str) -> None:
-    """Check that a server could listen at an address now.
-
-    Raises:
-        ConfigError: The address cannot be used.
-    """
+    """Raise `ConfigError` unless a server could listen at an address now."""
     (await open_listener(listen)).close()
 
 

@@ -132,10 +132,7 @@ class MetricName(Described):
 
 
 def metrics_text(view: NodeView) -> str:
-    """Return a node's metrics in the text format of Prometheus.
-
-    Only the master exports the metrics that count members.
-    """
+    """Return a node's metrics for Prometheus. Only the master exports those that count members."""
     status = view.status()
     families = [
         *_node(status),
@@ -256,10 +253,7 @@ def _blocker_ages(report: ClusterReport) -> Metric:
 
 
 def _ages(record: ClusterRecord, now_ms: int) -> Metric:
-    """Build the metric that says how long the current upgrade, pauses and hold have lasted.
-
-    The metric has one sample for each upgrade, pause or hold that currently exists.
-    """
+    """Build the metric that says how long the current upgrade, pauses and hold have lasted."""
     rollout = record.rollout
     pauses = {
         "hold": record.hold,

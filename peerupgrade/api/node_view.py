@@ -60,11 +60,7 @@ class ClusterReport:
 
 
 class NodeView(Protocol):
-    """The operations that the HTTP API needs from the node that it serves.
-
-    They return the state of the node and its cluster, and carry out the commands of operators.
-    `runtime.operations.Operations` implements them.
-    """
+    """What the HTTP API needs from its node; the runtime's `Operations` implements it."""
 
     @property
     def cluster(self) -> str: ...

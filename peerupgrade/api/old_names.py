@@ -131,11 +131,7 @@ def _old_fields(kind: type) -> Mapping[str, str | _Value]:
 
 
 def rename_parameters(kind: Any, given: Any) -> Any:
-    """Translate the parameters of a request from the names of older releases to current ones.
-
-    `kind` is the class of the request. `given` has the decoded parameters, and is changed in place
-    and returned.
-    """
+    """Translate the parameters of a `kind` of request from older names in place; return them."""
     if not isinstance(given, dict):
         return given
     for old, new in _REQUESTS.get(kind, {}).items():

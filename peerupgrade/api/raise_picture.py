@@ -73,10 +73,7 @@ class _Area:
 
 
 def raise_picture(timeline: RaiseTimeline, width: int = WIDTH) -> str:
-    """Draw how the nodes switched to a new acting version, as an SVG `width` pixels wide.
-
-    The picture is legible on light and dark backgrounds.
-    """
+    """Draw the nodes' switches as an SVG that is legible on light and dark backgrounds."""
     version = timeline.version
     title = (
         f"{timeline.nodes:,} nodes switch from {timeline.before} to {timeline.version}"
@@ -125,10 +122,7 @@ def raise_picture(timeline: RaiseTimeline, width: int = WIDTH) -> str:
 
 
 def draw_text(x: float, y: float, words: str, kind: str = "", anchor: str = "start") -> str:
-    """Return an SVG `<text>` element at a position; `kind` is its CSS class.
-
-    `anchor` is the part of the text that lies at `x`: `start`, `middle` or `end`.
-    """
+    """Return an SVG `<text>` element at a position; `kind` is its CSS class."""
     place = f'x="{x:.1f}" y="{y:.1f}" text-anchor="{anchor}"'
     return f'<text {place} class="{kind}">{escape(escape_control_characters(words))}</text>'
 

@@ -70,10 +70,7 @@ def freshness(report: ClusterReport) -> dict[str, Any]:
 
 
 def newest_record(report: ClusterReport, node: NodeStatus) -> ClusterRecord | None:
-    """Return the newer of two copies of the cluster's state: the store's and the node's own.
-
-    Return None if neither copy exists.
-    """
+    """Return the newer of the store's cluster record and the node's own; None without either."""
     stored = report.snapshot.record if report.snapshot is not None else None
     if stored is None or node.record is None:
         return stored or node.record
@@ -172,10 +169,7 @@ def cluster_response(
 
 
 def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
-    """Convert the cluster's state, such as its versions and its master, to its API form.
-
-    If `record` is None, the result describes a cluster that has not formed yet.
-    """
+    """Convert the cluster record to its API form; None stands for an unformed cluster."""
     known = record if record is not None else ClusterRecord(generation="")
     downgrade = repartition = None
     if known.downgrade is not None:
@@ -203,11 +197,7 @@ def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
 def why_response(
     report: ClusterReport, refused: Sequence[str] = (), warnings: Iterable[Finding] = ()
 ) -> status.Why:
-    """Build the response of `/v1/why`, which lists why an upgrade has not finished.
-
-    `refused` has the error texts of notifications that could not be delivered, for example to a
-    webhook.
-    """
+    """Build the response of `/v1/why`; `refused` has the errors of undelivered notifications."""
     blockers = _blockers(report.blockers)
     # These block no upgrade, so scripts that wait for the end of all blockers must not find them.
     if (snapshot := report.snapshot) is not None:
@@ -232,10 +222,7 @@ def why_response(
 
 
 def history_response(entries: Iterable[Mapping[str, str]]) -> status.History:
-    """Build the response of `/v1/history`, which lists the changes of the cluster's state.
-
-    Entries that older releases have written may have fewer fields, which get empty values.
-    """
+    """Build the response of `/v1/history`; fields that older releases did not write are empty."""
     return status.History(
         entries=tuple(
             status.HistoryEntry(
@@ -269,10 +256,7 @@ def raise_response(timeline: RaiseTimeline) -> status.Raise:
 def members_response(
     report: ClusterReport, node: NodeStatus, gossip: GossipView | None
 ) -> members.Members:
-    """Build the response of `/v1/members`.
-
-    It lists the members, the excluded members, and the slots.
-    """
+    """Build the response of `/v1/members`: the members, the excluded members, and the slots."""
     snapshot = report.snapshot
     excluded = snapshot.excluded if snapshot is not None else {}
     slots = snapshot.slots if snapshot is not None else {}
@@ -293,11 +277,7 @@ def members_response(
 def member_list(
     report: ClusterReport, record: ClusterRecord | None, gossip: GossipView | None
 ) -> list[members.Member]:
-    """Return the API form of all nodes in the store or in `gossip`, in the order of their names.
-
-    `gossip` has what the answering node has heard from other nodes directly, or is None if that is
-    turned off. It may include nodes that the store does not list as members.
-    """
+    """Return the API form of all nodes that the store or any `gossip` knows, sorted by name."""
     stored = report.snapshot.members if report.snapshot is not None else {}
     sightings = gossip.sightings if gossip is not None else {}
     return [
@@ -353,11 +333,7 @@ def _condition(member: Member, report: ClusterReport) -> MemberCondition:
 
 
 def _is_newer(heartbeat: Heartbeat, known: Member | None, *, live: bool) -> bool:
-    """Return True if a node's own announcement should be shown instead of the store's entry.
-
-    `heartbeat` is what the node has sent directly to other nodes, and `known` is the store's entry
-    for it. `live` says whether the store has just answered.
-    """
+    """True if a node's heartbeat should be shown; `live` says that the store has just answered."""
     return known is None or (not live and heartbeat.incarnation >= known.incarnation)
 
 
@@ -390,10 +366,7 @@ def _member(name: str, member: Member | None) -> members.Member:
 
 
 def topology_response(gossip: GossipView, traffic: ports.Traffic) -> members.Topology:
-    """Build the response of `/v1/topology`: which nodes are reachable, and the packet counts.
-
-    The nodes are grouped by their zone, such as a data centre.
-    """
+    """Build the response of `/v1/topology`: the reachable nodes by zone, and the packet counts."""
     zones: dict[str, list[members.GossipNode]] = {}
     for name in sort_naturally(gossip.sightings):
         seen = gossip.sightings[name]
@@ -430,11 +403,7 @@ def _announced(heartbeat: Heartbeat) -> dict[str, Any]:
 
 
 def _reachability(seen: Sighting | None, *, gossips: bool) -> members.Reachability:
-    """Describe whether the answering node can reach another node by gossip.
-
-    `seen` is what the answering node knows about the other one, or None if it knows nothing.
-    `gossips` says whether the answering node takes part in gossip at all.
-    """
+    """Describe how the answering node, if it `gossips` at all, has `seen` another node."""
     if seen is None:
         return members.Reachability(gossip_state="unknown" if gossips else None)
     condition = seen.heartbeat.condition
@@ -504,11 +473,7 @@ def _collection_rehearsal(rehearsal: Rehearsal) -> conversion.CollectionRehearsa
 
 
 def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrade.Upgrade:
-    """Build the response of `/v1/upgrade`: the current rollout, and the last that ended.
-
-    `gossip` shows which nodes the answering node can reach directly, or is None if that is turned
-    off.
-    """
+    """Build the response of `/v1/upgrade`: the current rollout, and the last that ended."""
     snapshot = report.snapshot
     record = snapshot.record if snapshot is not None else None
     view, failed, failing = None, tuple[str, ...](), []
@@ -541,11 +506,7 @@ def _mixed_releases(snapshot: Snapshot | None) -> Iterator[str]:
 
 
 def _warnings(snapshot: Snapshot | None, view: RolloutView | None) -> tuple[str, ...]:
-    """Return warnings about the safeguards that the rollout in progress lacks.
-
-    For example, the nodes that are still to be upgraded may have no health probe, so that a crash
-    would go unnoticed.
-    """
+    """Return warnings about safeguards that the running rollout lacks, such as health probes."""
     if snapshot is None or view is None:
         return ()
     if not view.rollout.phase.goes_forward or view.rollout.kind is RolloutKind.PREPARATION:
@@ -678,11 +639,7 @@ def downgrade_response(
 def deployment_response(
     report: ClusterReport, versions: tuple[Version, Version], deployment: Deployment
 ) -> upgrade.Deployment:
-    """Build the response of `/v1/can-deploy`: whether a node with these versions could join.
-
-    `versions` are the node's installed and its lowest supported version. `deployment` is the
-    decision that the response reports.
-    """
+    """Build the response of `/v1/can-deploy` for an installed and a lowest supported version."""
     record = report.snapshot.record if report.snapshot is not None else None
     installed, lowest = versions
     refusal = deployment.refusal

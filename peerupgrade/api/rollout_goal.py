@@ -89,11 +89,7 @@ def goal_of(upgrade: Upgrade) -> Goal:
 
 
 def judge(goal: Goal, upgrade: Upgrade) -> Verdict | None:
-    """Return the outcome of waiting for a rollout to end, or None if the wait must continue.
-
-    `goal` says which rollout is awaited, and `upgrade` is a node's latest report on it. A paused
-    rollout counts as a failure.
-    """
+    """Return the outcome of the awaited rollout, or None to wait on. A pause is a failure."""
     if is_outdated(upgrade):
         return None
     rollout = upgrade.rollout

@@ -37,11 +37,8 @@ _URL_BYTES_MAX = 64 * 1024  # a query may have the whole list of a release's cha
 def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.Application:
     """Build the aiohttp application that serves the HTTP API of one node.
 
-    Args:
-        view: The node that answers the requests.
-        tokens: The accepted tokens. One is required for changes and, unless `loopback` is set, for
-            everything except probes and static pages. Without any, changes are refused.
-        loopback: Whether only this machine can reach the server.
+    One of the `tokens` is required for changes. Unless only this machine can reach the server
+    (`loopback`), it is also required for everything else but probes and static pages.
     """
     handlers, guard, slow = Handlers(view), Guard(tokens, loopback=loopback), _SlowRequests()
     app = web.Application(middlewares=[errors_as_json], client_max_size=_BODY_BYTES_MAX)
@@ -187,10 +184,7 @@ class _SlowRequests:
 
     @contextmanager
     def tracked(self, endpoint: Endpoint[Any, Any, Any]) -> Iterator[None]:
-        """During the block, let `cancel` end the current request if its endpoint is marked as slow.
-
-        A slow endpoint is one whose requests may take minutes, and would delay the node's stop.
-        """
+        """During the block, let `cancel` end a slow request, which would delay the node's stop."""
         task = asyncio.current_task()
         assert task is not None
         if endpoint.is_slow:
@@ -234,11 +228,7 @@ class HttpServer:
         )
 
     async def start(self) -> str:
-        """Start listening and answering requests, and return the server's base URL.
-
-        Raises:
-            ConfigError: The address cannot be used.
-        """
+        """Start answering requests, and return the server's base URL or raise `ConfigError`."""
         listener = await open_listener(self._listen)
         await self.serve(listener)
         return listener.url(tls=self._certificate is not None)

@@ -48,12 +48,7 @@ class Token:
 
 
 def read_tokens(path: str) -> tuple[Token, ...]:
-    """Read a file with one token per line: NAME SCOPE TOKEN.
-
-    Raises:
-        ConfigError: The file cannot be read, or a line is invalid. The message never contains a
-            token.
-    """
+    """Read lines of the form NAME SCOPE TOKEN, or raise a `ConfigError` that shows no token."""
     tokens = []
     for number, line in entries(read_file(path, "the tokens in")):
         words = [plain(word) for word in line.split()]

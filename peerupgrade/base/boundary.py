@@ -27,9 +27,8 @@ class CallbackError(Exception):
 def boundary(*, may_exit: bool = False) -> Iterator[None]:
     """Run a function of the program, and let it fail only with an `Exception`.
 
-    Args:
-        may_exit: Whether it may end the process with `sys.exit`, as a restart step does. Python
-            allows that only in the main thread.
+    With `may_exit`, it may call `sys.exit`, as a restart step does. Python allows that only in the
+    main thread.
     """
     try:
         yield

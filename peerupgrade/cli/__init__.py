@@ -58,10 +58,7 @@ EXIT_CODES = {code: code.meaning for code in ExitCode}
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command of the command line, and return its exit code.
-
-    Without `argv`, the arguments of the process are used.
-    """
+    """Run the command in `argv` or in the arguments of the process, and return its exit code."""
     buffer_stdout()
     keep_options({})
     words = list(sys.argv[1:] if argv is None else argv)
@@ -110,11 +107,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _check_version_option(words: Sequence[str]) -> None:
-    """Refuse `--version 1.0` after a command, where cyclopts would print peerupgrade's version.
-
-    Raises:
-        ConfigError: The option was used in this way. The hint says how to pass the version.
-    """
+    """Raise `ConfigError` for `COMMAND --version 1.0`, where cyclopts would print our version."""
     words = list(takewhile(lambda word: word != "--", words))
     if "--help" in words or "-h" in words:
         return

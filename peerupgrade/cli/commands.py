@@ -89,11 +89,7 @@ def ending_with(word: str) -> list[str]:
 
 
 def add_commands(app: App) -> None:
-    """Register all commands with the command-line application, in the order of its help.
-
-    Commands with the same first word, such as `upgrade start` and `upgrade plan`, become
-    subcommands of that word.
-    """
+    """Register all commands with the command-line application, in the order of its help."""
     places = count()
     for title, commands in GROUPS.items():
         group, nouns = Group.create_ordered(title), dict[str, App]()

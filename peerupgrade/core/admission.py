@@ -34,14 +34,10 @@ class Admission(Struct, frozen=True):
 def decide_admission(
     record: ClusterRecord | None, installed: Version, lowest: Version, *, is_member: bool
 ) -> Admission:
-    """Decide from its versions alone whether a node may join and serve.
+    """Decide from its installed and lowest supported version whether a node may join and serve.
 
-    Args:
-        record: The cluster record; None if the first node has yet to create it.
-        installed: The version that is installed on the node.
-        lowest: The lowest version that the node supports.
-        is_member: Whether the node is already a member, and only its versions have changed. A
-            member is never refused, but must wait on standby if they do not fit.
+    `record` is None if the first node has yet to create it. A node that `is_member` already is
+    never refused, but must wait on standby if its new versions do not fit.
     """
     rule = _violated_rule(record, installed, lowest)
     if not rule:

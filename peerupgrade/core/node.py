@@ -118,11 +118,7 @@ _MEMBERSHIP_TIMERS: dict[Timer, Callable[[Session, float], list[Effect]]] = {
 
 
 class MastershipConfig(Struct, frozen=True):
-    """The settings for electing the master: the number of lock servers and the lock's lifetime.
-
-    The master is the node that holds an expiring lock on a majority of these servers, one of which
-    is the store.
-    """
+    """The settings for electing the master: the number of lock servers and the lock's lifetime."""
 
     servers: int = 1
     ttl_s: float = 3.0

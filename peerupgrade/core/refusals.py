@@ -45,11 +45,7 @@ _OWN_CLUSTER = (
 def refusal_error(
     refused: Refused, node_id: str, installed: Version, lowest: Version, scheme: str
 ) -> Refusal:
-    """Turn the store's refusal of a node's request into an error with a remedy.
-
-    `installed` is the node's version, and `lowest` is the oldest that it supports. `scheme` is the
-    text of its version scheme, the rule by which it orders versions. They appear in the message.
-    """
+    """Turn the store's refusal of a node with these versions into an error with a remedy."""
     rule, record = refused.rule, refused.view.record
     if rule in VERSION_RULES:
         message, way = version_message(rule, record, f"node {node_id!r}", installed, lowest)
@@ -91,10 +87,7 @@ def _level_refusal(rule: str, node_id: str, record: ClusterRecord | None) -> Ref
 
 
 def replaced_message(name: str, address: str, other: Member | None) -> tuple[str, str]:
-    """Return message and remedy for a node whose place another process has taken.
-
-    `address` is that of the replaced node, and `other` is the member that now has its name.
-    """
+    """Return message and remedy for the node at `address`, whose name `other` has taken."""
     here = f"{name} at {address}" if address else name
     where = f" at {other.address}" if other is not None and other.address else ""
     number = f" (incarnation {other.incarnation})" if other is not None else ""
@@ -238,14 +231,9 @@ def _message(refused: Refused, node_id: str) -> tuple[str, *Ways]:
 
 
 def scheme_message(outcome: str, own: str, cluster: str) -> tuple[str, str]:
-    """Return message and remedy for a node whose version scheme differs from the cluster's.
+    """Return message and remedy for a node whose `own` version scheme does not fit the cluster's.
 
-    A version scheme is the rule by which versions are parsed and ordered.
-
-    Args:
-        outcome: The beginning of the message, such as "node 'n1' is not admitted".
-        own: The text of the node's scheme.
-        cluster: The text of the cluster's scheme, which is not compatible.
+    `outcome` begins the message, as in "node 'n1' is not admitted".
     """
     name, wanted = own.partition("\n")[0], cluster.partition("\n")[0]
     if name != wanted:
@@ -277,15 +265,9 @@ def version_message(
     lowest: Version,
     outcome: str = "is not admitted",
 ) -> tuple[str, Way]:
-    """Return message and remedy for a node whose versions are refused.
+    """Return message and remedy for a node whose versions are refused by `rule`.
 
-    Args:
-        rule: The name of the reason for the refusal, such as "installed_below_acting".
-        record: The cluster record to which the rule was applied.
-        node: The subject of the message, such as "a new node".
-        installed: The version installed on the node.
-        lowest: The lowest version that it supports.
-        outcome: The words that follow the subject, such as "does not operate".
+    The message begins with `node` and `outcome`, such as "a new node" and "does not operate".
     """
     acting = record.acting if record else None
     floor = record.floor if record else None

@@ -26,11 +26,9 @@ ActingOrder: TypeAlias = tuple[int, str]  # see `ClusterRecord.acting_order`
 
 
 class OperatingNode(Struct, frozen=True):
-    """A snapshot of one serving node, as the checks of the safety rules (invariants) need it.
+    """A serving node as the invariants see it.
 
-    `version` is the version that the node behaves as, and `lowest` the oldest one that its
-    installed release can behave as. `start` identifies the process, by the node's token and the
-    number that it got when it joined.
+    `version` is its operating version, and `start` has its token and its incarnation.
     """
 
     id: str
@@ -60,10 +58,7 @@ def acting_not_above_installed(
 
 
 def operates_within_supported(operating: Sequence[OperatingNode]) -> str | None:
-    """Check that every serving node behaves as a version that its release supports (S3).
-
-    That is a version between its lowest supported and its installed one.
-    """
+    """Check that every serving node behaves as a version that its release supports (S3)."""
     for node in operating:
         if not node.lowest <= node.version <= node.installed:
             return (
@@ -90,11 +85,7 @@ def mutually_understood(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """Check that every serving node understands the protocol that the others use (S24).
-
-    A protocol level numbers the features of peerupgrade's own protocol, which grow with its
-    releases.
-    """
+    """Check that every serving node understands the protocol that the others use (S24)."""
     used = {node.level: node.id for node in operating}
     for node in operating:
         lowest, highest = node.levels
@@ -105,11 +96,7 @@ def protocol_understood(operating: Sequence[OperatingNode]) -> str | None:
 
 
 def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
-    """Check that a release is tried out only if every serving node has it installed (S27).
-
-    A node tries out a release by turning its behaviour on provisionally, before the acting version
-    rises.
-    """
+    """Check that a release is on probation only if every serving node has it installed (S27)."""
     trying = [node for node in operating if node.provisional is not None]
     for node in operating if trying else ():
         for other in trying:
@@ -124,16 +111,10 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
 def runs_as_member(
     node_id: str, supported: tuple[Version, Version], acting: Version | None, *, has_left: bool
 ) -> str | None:
-    """Check that it is safe for a program to run before the store has readmitted its node (S31).
+    """Check that a program runs before its readmission only as a member that fits (S31).
 
-    After a restart, a program may run at once, without waiting for the store. Its node must then
-    still be a member, and the program must support the acting version.
-
-    Args:
-        node_id: The node, which has restarted and has not been admitted again yet.
-        supported: The lowest and the highest version that its program supports.
-        acting: The cluster's acting version; None if the store cannot know this member.
-        has_left: Whether the member had left before its restart.
+    `supported` has its lowest and highest version. `acting` is None if the store cannot know this
+    member, and `has_left` says that it had left before its restart.
     """
     if has_left:
         return f"S31: the program of {node_id} runs unconfirmed, although the node has left"
@@ -147,21 +128,14 @@ def runs_as_member(
 
 
 def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> str | None:
-    """Check that a program left running during its node's upgrade uses the acting version (S34).
-
-    `told` identifies the version that the program was last told to behave as, and must equal
-    `acting`. Both are pairs of the number of downgrades so far and the version.
-    """
+    """Check that a program kept running in its turn was `told` the current `acting_order` (S34)."""
     if told == acting:
         return None
     return f"S34: the program of {node_id} goes on at {told}, the cluster acts at {acting}"
 
 
 def data_readable(data: Version | None, operating: Sequence[OperatingNode]) -> str | None:
-    """Check that every serving node can read the oldest format that shared data may have (S6).
-
-    `data` is the version that introduced that format; with None, nothing is checked.
-    """
+    """Check that every serving node can read the formats of the data version, if any (S6)."""
     if data is None:
         return None
     for node in operating:
@@ -185,10 +159,7 @@ def documents_readable(
 
 
 def no_older_document(data: Version | None, formats: Collection[Version]) -> str | None:
-    """Check that no stored document has a format older than the data version (S9).
-
-    The data version, `data`, is the cluster's promise that no data in an older format is left.
-    """
+    """Check that no stored document has a format older than the data version (S9)."""
     oldest = min(formats, default=None)
     if data is not None and oldest is not None and oldest < data:
         return f"S9: the data version is {data}, a record is in format {oldest}"
@@ -223,23 +194,14 @@ def no_write_lost(key: str, found: int | None, written: int | None) -> str | Non
 
 
 def newest_is_read(key: str, found: int | None, possible: Collection[int | None]) -> str | None:
-    """Check that a read returned a document's newest write, or one made during the read (S28).
-
-    Writes are identified by numbers. `found` is the write that was read, and `possible` has the
-    acceptable ones.
-    """
+    """Check that a read returned the newest write, or one made during the read (S28)."""
     if found not in possible:
         return f"S28: record {key} was read with write {found}, the newest are {possible}"
     return None
 
 
 def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> str | None:
-    """Check that a recovered store still knows where members have written shared data (S29).
-
-    The cluster's state has a counter, `layout`, which grows whenever the data is split differently
-    across servers. The counter in the store's state, `record`, must not be lower than in
-    `persisted`, the state that a member has saved on its disk.
-    """
+    """Check that a recovered store's layout is not older than one that a member has saved (S29)."""
     if persisted is None or persisted.generation != record.generation:
         return None
     if persisted.layout > record.layout:
@@ -250,11 +212,7 @@ def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> st
 def excluded_never_operates(
     excluded: Collection[tuple[str, int]], operating: Sequence[OperatingNode]
 ) -> str | None:
-    """Check that a node process that was removed from the cluster never serves again (S8).
-
-    `excluded` has the identifying token of each such process, and the number that it got when it
-    joined.
-    """
+    """Check that no excluded process, known by its token and incarnation, serves again (S8)."""
     for node in operating:
         if node.start in excluded:
             return f"S8: {node.id} operates although incarnation {node.start[1]} was excluded"
@@ -277,10 +235,7 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
 
 
 def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
-    """Check that no document has a newer format once all members have confirmed a downgrade (S6).
-
-    `formats` are those of the stored documents.
-    """
+    """Check that no document has a newer format once all have confirmed a downgrade (S6)."""
     newest = max(formats, default=None)
     if not record.downgrades or not record.is_settled or record.acting is None or newest is None:
         return None
@@ -292,11 +247,7 @@ def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> st
 def epoch_given_once(
     given: Mapping[tuple[str, int], str], generation: str, epoch: int, token: str
 ) -> str | None:
-    """Check that no two masters get the same epoch, the number that orders the masters (S4).
-
-    `given` maps each earlier pair of cluster id (`generation`) and epoch to the random token that
-    identifies the master that got it. `token` identifies the master that gets `epoch` now.
-    """
+    """Check that no two masters share an epoch (S4); `given` has tokens by generation and epoch."""
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
 
@@ -304,23 +255,14 @@ def epoch_given_once(
 def revision_written_once(
     written: Collection[tuple[str, int, int]], generation: str, epoch: int, revision: int
 ) -> str | None:
-    """Check that no two writes of the cluster's state have the same epoch and revision (S4).
-
-    The epoch is a number that grows with each new master, and the revision grows with each change
-    of the state. `written` has the cluster's id (`generation`) and both numbers of each earlier
-    write.
-    """
+    """Check that no two writes of the record share their generation, epoch and revision (S4)."""
     if (generation, epoch, revision) in written:
         return f"S4: epoch {epoch} and revision {revision} were written twice"
     return None
 
 
 def commits_ascend(latest: tuple[int, int], epoch: int, revision: int) -> str | None:
-    """Check that each write of the cluster's state is ordered after the previous one (S4).
-
-    It must have a higher epoch (the master's number), or the same epoch and a higher revision (the
-    number of the change). `latest` has both numbers of the previous write.
-    """
+    """Check that a write's epoch and revision sort after those of the `latest` one (S4)."""
     if (epoch, revision) <= latest:
         return f"S4: epoch {epoch} and revision {revision} come after {latest[0]} and {latest[1]}"
     return None
@@ -329,13 +271,7 @@ def commits_ascend(latest: tuple[int, int], epoch: int, revision: int) -> str | 
 def node_never_falls_back(
     node_id: str, highest: ActingOrder | None, reached: ActingOrder, *, store_lost: bool
 ) -> str | None:
-    """Check that a node never falls back to an earlier acting version than it has used (S5).
-
-    That must hold even if the store has lost writes (S10). `highest` is the latest acting version
-    that the node has used, and `reached` is the one that it uses now. Both are pairs of the number
-    of downgrades so far and the version, so a downgrade that an operator has requested does not
-    count as falling back.
-    """
+    """Check that a node's `acting_order` never falls (S5), even after lost writes (S10)."""
     if highest is None or reached >= highest:
         return None
     rule = "S10" if store_lost else "S5"
@@ -345,10 +281,7 @@ def node_never_falls_back(
 def persisted_before_operating(
     node_id: str, version: Version, remembered: ClusterRecord | None
 ) -> str | None:
-    """Check that a node behaves only as a version that it has saved on its disk (S5, by R11).
-
-    `remembered` is the cluster's state on that disk, or None if it has none.
-    """
+    """Check that a node operates only at a version that its disk has `remembered` (S5, by R11)."""
     if remembered is None or remembered.acting is None:
         return f"S5: {node_id} operates at {version}, but its disk has no record"
     if remembered.acting < version and not remembered.downgrades:
@@ -357,21 +290,14 @@ def persisted_before_operating(
 
 
 def no_raise_while_held(held: bool, before: Version | None, after: Version | None) -> str | None:
-    """Check that the acting version does not rise while an operator has forbidden that (S12).
-
-    `held` says whether the store has acknowledged such an order, which is called a hold. `before`
-    and `after` are the acting version before and after a change.
-    """
+    """Check that the acting version does not rise during an acknowledged hold (S12)."""
     if held and before is not None and after is not None and after > before:
         return f"S12: raised to {after} although a hold was acknowledged"
     return None
 
 
 def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str | None:
-    """Check that the acting version never rises above a member's installed version (S13).
-
-    `registered` has the versions installed on the running members, whether they serve or not.
-    """
+    """Check that no raise passes the version of a running member, even on standby (S13)."""
     for node_id, installed in registered.items():
         if installed < acting:
             return f"S13: raised to {acting} past {node_id}, which has {installed}"
@@ -379,20 +305,14 @@ def no_member_passed(acting: Version, registered: Mapping[str, Version]) -> str 
 
 
 def installed_is_recorded(node_id: str, recorded: Version, installed: Version) -> str | None:
-    """Check that the store knows which version is installed on a member (S22).
-
-    This must hold once the member and the store have communicated (R31, R32).
-    """
+    """Check that the store knows a member's version once they have communicated (S22, R31, R32)."""
     if recorded != installed:
         return f"S22: {node_id} has {installed} installed, the store says {recorded}"
     return None
 
 
 def no_member_locked_out(acting: Version, stopped: Mapping[str, Version]) -> str | None:
-    """Check that the acting version has not risen above the release of a stopped member (S14).
-
-    `stopped` has the versions with which these members will start again.
-    """
+    """Check that no raise has passed a version with which a stopped member will start (S14)."""
     for node_id, installed in stopped.items():
         if installed < acting:
             return f"S14: raised to {acting}, {node_id} is stopped and has {installed}"
@@ -435,21 +355,17 @@ def completion_is_true(record: ClusterRecord, members: Iterable[Member]) -> str 
 
 
 def completed_once(completed: Collection[str], completion: str) -> str | None:
-    """Check that an upgrade is reported as complete only once (S16).
-
-    `completion` identifies this upgrade, and `completed` has those that were reported before.
-    """
+    """Check that an upgrade is reported as complete only once (S16)."""
     return f"S16: {completion} was reported complete twice" if completion in completed else None
 
 
 def hook_progresses(
     known: HookState | None, saved: HookState, epoch: int, newest_epoch: int
 ) -> str | None:
-    """Check a save of the progress of a hook (S17).
+    """Check a save of a hook's progress against the `known` one before it (S17).
 
     Only the newest master may save, the progress must never fall, and nothing may be saved after
-    the hook has succeeded. `saved` is the new progress, and `known` the previous one, if any.
-    `epoch` is the number of the master that saves, and `newest_epoch` that of the newest master.
+    the hook has succeeded.
     """
     if epoch != newest_epoch:
         return f"S17: {saved.name} was saved in epoch {epoch}, the newest is {newest_epoch}"
@@ -463,12 +379,7 @@ def hook_progresses(
 def hooks_have_run(
     job: Job, announced: Collection[Version], hooks: Iterable[HookState]
 ) -> str | None:
-    """Check that the hooks of a version have succeeded (S17).
-
-    `job` says which versions are concerned, and whether to check the hooks that run before the
-    acting version rises or those that run after it has risen. `announced` has the versions for
-    which any member has registered such hooks since this upgrade began.
-    """
+    """Check that all hooks of `job` that any member `announced` in this upgrade succeeded (S17)."""
     done = {hook.version for hook in hooks if hook.phase == job.phase and hook.finished}
     for version in sorted(set(announced) - done):
         if job.covers(job.phase, version):
@@ -492,11 +403,7 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
 def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | None) -> str | None:
     """Check that the acting version does not rise while a rollout forbids it (S21).
 
-    A rise is forbidden while the upgrade is paused, rolled back or a downgrade. It is also
-    forbidden while the new release is still on trial: during the bake time, for which all nodes
-    must first run it, and during the probation, in which its behaviour can still be taken back.
-
-    `before` is the cluster's state before the change, and `after` is the acting version after it.
+    It does so while it is paused, rolled back or a downgrade, and in a bake time or a probation.
     """
     rollout = before.rollout if before is not None else None
     if before is None or rollout is None or before.acting is None:
@@ -539,31 +446,21 @@ def has_good_release(
 
 
 def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None:
-    """Check that a node has run a task, such as a restart, that was ordered for all nodes (S32).
-
-    This is checked when the task is reported as finished, for each node that was not skipped.
-    """
+    """Check that a finished task has run on a node that was not skipped (S32)."""
     if has_run:
         return None
     return f"S32: the task {rollout.task!r} is over, and {node_id} has not run it"
 
 
 def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
-    """Check that a downgrade installs the older release only after all nodes switched (S33).
-
-    Every node must already behave as the older version. `turn` is the order to install the older
-    release on one node, and `before` is the cluster's state when that order was given.
-    """
+    """Check that a downgrade gives a turn only after all nodes have switched back (S33)."""
     if before.downgraded_from is None:
         return None
     return f"S33: {turn.node} gets {turn.version}, and some may operate at {before.downgraded_from}"
 
 
 def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
-    """Check that a member has no newer version installed when a downgrade ends (S33).
-
-    Nodes that were skipped are exempt.
-    """
+    """Check that a downgrade leaves no newer version on a member that was not skipped (S33)."""
     if member.installed <= rollout.version:
         return None
     return f"S33: {rollout.title} is over, and {member.id} has {member.installed}"
@@ -572,13 +469,10 @@ def has_no_newer_version(rollout: Rollout, member: Member) -> str | None:
 def only_healthy_upgraded(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], given: Collection[str]
 ) -> str | None:
-    """Check that another node is upgraded only while those already upgraded are healthy (S20).
+    """Check that a turn is given only while the nodes already upgraded are healthy (S20).
 
-    Args:
-        rollout: The state of the cluster's upgrade just after the order `turn` was given.
-        turn: The order to upgrade one node.
-        members: The members at that moment.
-        given: The ids of all orders so far to install this upgrade's version on a node.
+    `rollout` and `members` are from just after it. `given` has the ids of all turns so far that
+    install this version.
     """
     taken = members[turn.node]
     if _rolls_back(rollout, turn) or taken.membership is MembershipState.STANDBY:
@@ -613,16 +507,7 @@ def is_repair(rollout: Rollout, taken: Member, members: Iterable[Member]) -> boo
 def all_have_prepared(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], ready: Collection[str]
 ) -> str | None:
-    """Check that no node is taken down until all serving nodes have the new release ready (S25).
-
-    A node gets a release ready in its step `prepare`, for example by downloading it.
-
-    Args:
-        rollout: The state of the cluster's upgrade just after the order `turn` was given.
-        turn: The order to upgrade one node.
-        members: The members at that moment.
-        ready: The nodes that have prepared for this rollout.
-    """
+    """Check that a turn is given only once all serving members have prepared (S25)."""
     if _rolls_back(rollout, turn) or turn.task:
         return None
     others = {other.node for other in rollout.turns if other != turn} | set(rollout.skipped)
@@ -641,14 +526,7 @@ def all_have_prepared(
 def nothing_upgraded_while_frozen(
     before: ClusterRecord, after: ClusterRecord, members: Mapping[str, Member], now_ms: int
 ) -> str | None:
-    """Check that no node is upgraded and the acting version does not rise during a freeze (S26).
-
-    Args:
-        before: The cluster's state before a write by the master.
-        after: The state that was written.
-        members: The members at that moment.
-        now_ms: The time of the write, by the store's clock.
-    """
+    """Check that the master's write in a freeze neither gives a turn nor raises (S26)."""
     freeze = before.freeze_at(now_ms)
     if freeze is None or before.acting is None or before.downgraded_from is not None:
         return None  # the return from a downgrade is a way back, too
@@ -663,20 +541,12 @@ def nothing_upgraded_while_frozen(
 
 
 def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
-    """True if the order `turn` undoes an upgrade by reinstalling a node's previous release.
-
-    The checks for upgrades do not apply to such an order. The result is False for an order that is
-    part of a downgrade that an operator has requested.
-    """
+    """True if `turn` undoes an upgrade, and is not part of a downgrade by an operator."""
     return turn.restores and rollout.kind is not RolloutKind.DOWNGRADE
 
 
 def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | None:
-    """Check that the acting version rises only while the members' programs are healthy (S23).
-
-    Only serving members count, and only those that have asked the cluster to wait for their
-    program's health (R33).
-    """
+    """Check that a raise waits for the health of each serving member that asks so (S23, R33)."""
     for member in members:
         required = member.health is not None and member.health.required
         if (
@@ -734,10 +604,7 @@ def slot_is_affordable(taken: Member, members: Iterable[Member], budget: int) ->
 
 
 def returned_when_healthy(member: Member) -> str | None:
-    """Check that a member's program is healthy when a script reports it as up again (S37).
-
-    With that report, the script gives back its slot, so that the next node can be taken down.
-    """
+    """Check that a member's program is healthy when a script reports it as up again (S37)."""
     if is_healthy(member.health):
         return None
     return f"S37: the slot of {member.id} is returned while its program is not healthy"

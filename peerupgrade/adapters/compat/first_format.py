@@ -52,13 +52,7 @@ _TURN_STATES = {"runs": "running", "waits": "waiting"}
 
 
 def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[dict[str, str]]:
-    """Convert a cluster's stored state, members and migration progress from the format of 0.1.0.
-
-    Return three maps of strings in today's format: the state, the members, and the progress.
-
-    Raises:
-        DataError: A value cannot be read.
-    """
+    """Convert the record, members and hooks that 0.1.0 has stored, or raise `DataError`."""
     own = {_OWN.get(name, name): text for name, text in record.items() if name.startswith("_")}
     slots = {name: text for name, text in own.items() if name.startswith("_slot:")}
     own |= {name: json.dumps(_renamed(json.loads(text), _SLOT)) for name, text in slots.items()}
@@ -74,11 +68,7 @@ def convert_store(record: Fields, members: Fields, steps: Fields) -> Sequence[di
 
 
 def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> ClusterRecord:
-    """Add the list of due hooks to a cluster state from peerupgrade 0.1.0.
-
-    peerupgrade 0.1.0 did not store the list, so it is collected from what the members have
-    registered for the upgrade in progress.
-    """
+    """Add the due hooks, which 0.1.0 did not store, from what the members have registered."""
     if record.data is None or record.floor is None:
         return record
     announced = {
@@ -92,10 +82,7 @@ def _with_announced_hooks(record: ClusterRecord, members: Iterable[Member]) -> C
 
 
 def convert_state(fields: Fields) -> dict[str, Any]:
-    """Convert the state that a node of peerupgrade 0.1.0 has saved on its disk.
-
-    Return the same fields with the names and the forms that today's release uses.
-    """
+    """Convert the state that a node of 0.1.0 has saved on its disk to today's fields."""
     converted = _with_progress(_renamed(fields, _STATE))
     return converted | ({"record": _record(converted["record"])} if converted.get("record") else {})
 
@@ -140,10 +127,7 @@ def _renamed(fields: Fields, names: Mapping[str, str]) -> dict[str, Any]:
 
 
 def _without_keys(fields: Fields) -> dict[str, Any]:
-    """Return the stored fields without those whose names end in `_key`.
-
-    Those hold the strings by which versions are sorted, which are computed again.
-    """
+    """Return the stored fields without the versions' sort keys, which are computed again."""
     return {name: value for name, value in fields.items() if not name.endswith("_key")}
 
 
@@ -163,10 +147,7 @@ def _version(text: Any) -> dict[str, str]:
 
 
 def _rollout(fields: Fields) -> dict[str, Any]:
-    """Convert the stored JSON of a rollout from the format of 0.1.0 to today's.
-
-    The same function converts the JSON of a downgrade, and that of one node's upgrade.
-    """
+    """Convert the JSON that 0.1.0 has stored for a rollout, a downgrade or a turn."""
     converted = _renamed(fields, _IN_JSON)
     converted["version"] = _version(fields["version"])
     return converted | (
@@ -184,10 +165,7 @@ def _collections(formats: Mapping[str, list[str]]) -> dict[str, Any]:
 
 
 def _phases(steps: list[str]) -> dict[str, Any]:
-    """Group texts such as "before 2.0" into a dictionary from first word to list of versions.
-
-    Each text says when an application's hook runs, and for which version.
-    """
+    """Group hooks such as "before 2.0" into a list of versions for each phase."""
     by_phase = dict[str, Any]()
     for hook in steps:
         phase, version = hook.split()

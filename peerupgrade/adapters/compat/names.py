@@ -45,10 +45,7 @@ def _with_old_methods(old: str, new: type) -> type:
 
 
 def step_method(steps: object, name: str) -> Any:
-    """Return the method `name` of a plug-in for upgrade steps, or None if there is none.
-
-    The method is also found under the name that it had in older releases of peerupgrade.
-    """
+    """Return a plug-in's method `name`, also under its name in older releases; or None."""
     method = getattr(steps, name, None)
     if method is None and (old := _STEP_METHODS.get(name)):
         method = getattr(steps, old, None)
@@ -80,12 +77,7 @@ def _option(setting: str) -> str:
 def rename_settings(
     given: MutableMapping[str, Any], name: Callable[[str], str] = str
 ) -> Iterator[str]:
-    """Rename deprecated settings in `given` in place, and yield a warning for each.
-
-    Args:
-        given: The settings from one source, such as a file or the environment.
-        name: Returns the name that a setting has in that source.
-    """
+    """Rename deprecated settings in place, and yield a warning that calls each by its `name`."""
     for old, new in SETTINGS.items():
         if name(old) in given:
             given.setdefault(name(new), given.pop(name(old)))

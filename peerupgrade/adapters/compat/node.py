@@ -19,10 +19,7 @@ _Function = TypeVar("_Function", bound=Callable[..., Any])
 
 
 def old_arguments(**names: str) -> Callable[[_Function], _Function]:
-    """Decorator: also accept keyword arguments under their old names, with a warning.
-
-    For example, `old_arguments(old="new")` passes the argument `old` on as `new`.
-    """
+    """Decorator: with `old="new"`, pass the argument `old` on as `new`, with a warning."""
 
     def accept(function: _Function) -> _Function:
         @functools.wraps(function)
@@ -44,10 +41,7 @@ def old_arguments(**names: str) -> Callable[[_Function], _Function]:
 
 
 def _called(old: str, new: str) -> Any:
-    """Make a deprecated method that warns, and then calls its replacement.
-
-    `new` may be a dotted path, such as `operations.events`.
-    """
+    """Make a deprecated method that warns, and then calls `new`, which may be a dotted path."""
 
     def call(self: object, *args: Any, **given: Any) -> Any:
         warn(f"Node.{old}", new)
@@ -57,10 +51,7 @@ def _called(old: str, new: str) -> Any:
 
 
 def _awaited(old: str, new: str) -> Any:
-    """Make a deprecated asynchronous method that warns, and then awaits its replacement.
-
-    `old` and `new` are the names of the two methods.
-    """
+    """Make a deprecated asynchronous method that warns, and then awaits its replacement."""
 
     async def call(self: object, *args: Any, **given: Any) -> Any:
         warn(f"Node.{old}", new)
@@ -106,17 +97,11 @@ class _OldMethods:
     wait_newer = _awaited("wait_newer", "operations.wait_newer")
 
     async def pause(self, by: str, reason: str) -> None:
-        """Pause the conversion of shared data.
-
-        `by` names the operator who asks for the pause.
-        """
+        """Pause the conversion of shared data."""
         await self.change(SetHold(by, reason, kind="pause"))
 
     async def resume(self, by: str) -> None:
-        """Resume the conversion of shared data.
-
-        `by` names the operator who asks for that.
-        """
+        """Resume the conversion of shared data."""
         await self.change(ReleaseHold(by, kind="pause"))
 
     async def resolve(self, collection: str, key: str, verdict: str, by: str) -> int:
@@ -161,10 +146,7 @@ class _OldMethods:
 if TYPE_CHECKING:
 
     class OldNode:
-        """The base class of `Node` as editors and type checkers see it, without deprecated methods.
-
-        Hiding those methods keeps new code from calling them.
-        """
+        """The base of `Node` for type checkers, which hides deprecated methods from new code."""
 
 else:
 

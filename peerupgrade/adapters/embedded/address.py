@@ -28,10 +28,7 @@ _PORTS = range(10_000, 32_000)
 
 @dataclass(frozen=True)
 class Address:
-    """The Unix socket or TCP port of a Redis server that peerupgrade starts itself.
-
-    The address is chosen once, so the server keeps it across restarts.
-    """
+    """The Unix socket or TCP port of an embedded server, which it keeps across restarts."""
 
     port: int
     socket_path: Path | None
@@ -55,15 +52,10 @@ class Address:
 
 
 def choose_address(data_dir: Path, *, tcp: bool, port: int) -> Address:
-    """Choose a server's address: a socket in `data_dir`, or a port if that path is too long.
+    """Choose a socket in `data_dir`, or a loopback port with `tcp` or if that path is too long.
 
-    Args:
-        data_dir: The server's data directory.
-        tcp: Whether to choose a loopback port in any case.
-        port: The preferred port, which clients may know from an earlier start, or 0 for none.
-
-    Raises:
-        ConfigError: No port is free.
+    A `port` other than 0 is preferred, because clients may know it from an earlier start. If no
+    port is free, this raises `ConfigError`.
     """
     path = data_dir / "server.sock"
     if not tcp and len(os.fsencode(path)) <= _SOCKET_PATH_BYTES:
@@ -72,12 +64,9 @@ def choose_address(data_dir: Path, *, tcp: bool, port: int) -> Address:
 
 
 def free_port() -> int:
-    """Find a free port of 127.0.0.1, below the range that outgoing connections use.
+    """Find a free port of 127.0.0.1, or raise `ConfigError`.
 
-    An outgoing connection could otherwise take the port while its server restarts.
-
-    Raises:
-        ConfigError: No free port was found.
+    It is below the range of outgoing connections, which could take it while its server restarts.
     """
     for _ in range(100):
         port = _PORTS[secrets.randbelow(len(_PORTS))]

@@ -31,13 +31,9 @@ class DirectoryLock:
 
     @classmethod
     async def acquire(cls, directory: Path) -> Self:
-        """Lock a Redis server's data directory against use by other processes.
+        """Lock the directory, or raise a `ConfigError` that names the process that uses it.
 
-        If the lock is held by a server whose parent process has died, wait briefly for that server
-        to shut down.
-
-        Raises:
-            ConfigError: The directory is in use. The message names the process.
+        A server whose parent has died gets a moment to shut down.
         """
         path = directory / "lock"
         fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
@@ -69,11 +65,9 @@ class DirectoryLock:
 
 
 def _check_holders(fd: int, directory: Path, *, last_try: bool) -> None:
-    """Raise an error about a locked directory, unless waiting for the lock may still help.
+    """Raise an error about the locked file `fd`, unless waiting may still help.
 
-    Waiting helps if the process that started the directory's Redis server has died, because the
-    server then ends. `fd` is the open lock file. With `last_try`, the caller will wait no longer,
-    so the error is raised in any case.
+    It helps if the server's parent has died, because the server then ends.
     """
     launcher, server = _holders(fd)
     if _alive(launcher):
@@ -105,10 +99,7 @@ def try_lock(fd: int, kind: int = fcntl.LOCK_EX) -> bool:
 
 
 def _holders(fd: int) -> tuple[int, int]:
-    """Return the process ids of the server's parent and of the server, from the lock file.
-
-    Both are 0 if the file does not name them.
-    """
+    """Return the process ids of the server's parent and of the server; 0 if they are unknown."""
     fields = os.pread(fd, 64, 0).split()
     launcher, server = (int(field) for field in fields) if len(fields) == 2 else (0, 0)
     return launcher, server

@@ -70,12 +70,7 @@ _DAMAGED = re.compile(r"AOF manifest|append only file|RDB", re.IGNORECASE)
 async def keep_running(
     directory: Path, ensure: Callable[[], Awaitable[bool]]
 ) -> AsyncIterator[None]:
-    """Restart an embedded Redis server whenever it has ended, until the block is left.
-
-    Args:
-        directory: The server's data directory.
-        ensure: A function that starts the server unless it runs, and returns whether it had to.
-    """
+    """Keep a server running with `ensure`, which returns whether it had to start it."""
 
     async def watch() -> None:
         pause_s = _CHECK_S
@@ -100,10 +95,7 @@ async def keep_running(
 
 
 def is_intact(directory: Path) -> bool:
-    """True if a Redis server was shut down cleanly before its current start.
-
-    `directory` is the server's data directory.
-    """
+    """True if the server in this data directory was shut down cleanly before its current start."""
     return (directory / _INTACT).exists()
 
 
@@ -220,12 +212,7 @@ class EmbeddedServer:
             raise
 
     async def ensure_running(self) -> bool:
-        """Start the server unless it is running, and return True if it had to be started.
-
-        Raises:
-            ConfigError, DiskError, ProgramError: The server cannot be started; `start` lists the
-                causes.
-        """
+        """Call `start` unless the server is running, and return whether that was necessary."""
         if self._process is not None and self._process.poll() is None:
             return False
         await self.start()

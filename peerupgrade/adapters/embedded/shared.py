@@ -71,10 +71,7 @@ async def shared_server(directory: Path) -> AsyncIterator[str]:
 
 
 def hold_server(directory: Path) -> int:
-    """Keep the local Redis server in `directory` running, even while no node uses it.
-
-    Return a file descriptor. The effect lasts until that descriptor is closed.
-    """
+    """Return a descriptor that keeps the local server running, even without nodes, until closed."""
     fd = _open(directory / "users")
     fcntl.flock(fd, fcntl.LOCK_SH)
     return fd

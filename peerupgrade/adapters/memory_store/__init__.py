@@ -85,17 +85,10 @@ __all__ = ["LockState", "StoreState", "acknowledge", "execute", "execute_lock", 
 def execute(
     state: StoreState, request: ServerRequest, now_ms: int, identity: str
 ) -> tuple[Reply, list[Broadcast]]:
-    """Carry out a request on the in-memory store, as one transaction.
+    """Carry out a request on `state` as one transaction; return the reply and the broadcasts.
 
-    Args:
-        state: The state of the store, which is changed in place.
-        request: The request to carry out.
-        now_ms: The time on the store's clock.
-        identity: The id of the server process. It changes with a restart or a failover, by which
-            the store notices that it may have lost writes.
-
-    Returns:
-        The reply, and the messages to broadcast to the nodes, in the order of sending.
+    `identity` is that of the server process. It changes with a restart or a failover, by which the
+    store notices that it may have lost writes.
     """
     tx = Transaction(state, now_ms, identity)
     reply = _RULES[type(request)](tx, request)
@@ -103,11 +96,7 @@ def execute(
 
 
 def _read_all(tx: Transaction, request: ReadSnapshot) -> SnapshotRead:
-    """Return a snapshot of the store's whole state.
-
-    Expired documents of shared data are deleted first, up to a limit, to correct the document
-    counts in the snapshot.
-    """
+    """Return a snapshot, after deleting some expired documents to correct its counts."""
     if request.calls_roll:
         tx.broadcasts.append(RollCalled())
     for collection in tx.state.collections.values():

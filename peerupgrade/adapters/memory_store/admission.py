@@ -58,12 +58,7 @@ def read_check_ins(tx: Transaction, request: ReadCheckIns) -> Reply:
 
 
 def seeds(tx: Transaction, request: FindSeeds) -> Reply:
-    """Return the gossip addresses of a few other members, for a node that has just joined.
-
-    The node sends its first packets to these addresses, to learn directly which nodes are reachable
-    (gossip). If the store's contents were copied from another cluster, the addresses of that
-    cluster's nodes are left out.
-    """
+    """Return a few other members' gossip addresses, except those copied from another cluster."""
     since_ms = tx.state.unverified_since_ms
     members = [member for member in tx.state.members.values() if member.gossips_here(since_ms)]
     at = request.draw % len(members) if members else 0
@@ -265,11 +260,7 @@ def _has_had_older(tx: Transaction, request: Admit) -> bool:
 
 
 def report(tx: Transaction, request: Report) -> Reply:
-    """Store what a member reports about itself, such as its versions, and renew its lease.
-
-    The reply is `Done`, or says why the report was not stored, for example that the node is no
-    longer a member.
-    """
+    """Store what a member reports about itself, such as its versions, and renew its lease."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -307,22 +298,14 @@ def report(tx: Transaction, request: Report) -> Reply:
 
 
 def _reported_membership(known: Member, request: Report) -> MembershipState:
-    """Return the state (such as serving or away) to store for a member that has sent a report.
-
-    Usually that is the reported state. But a serving member whose installed or lowest supported
-    version has changed is put on standby: it may not serve until it is admitted again (R31).
-    """
+    """Return the reported membership, or standby if a serving member's versions changed (R31)."""
     same = (request.installed, request.lowest) == (known.installed, known.lowest)
     stands_by = request.membership is MembershipState.SERVING and not same
     return MembershipState.STANDBY if stands_by else request.membership
 
 
 def _is_unchanged(member: Member, known: Member) -> bool:
-    """True if a member's report has changed nothing but the times of its lease and its check-in.
-
-    `known` is the stored member before the report, and `member` is the same member after it. The
-    report's sequence number is ignored.
-    """
+    """True if a report has changed only a member's sequence number, lease and check-in."""
     if not same_text(member.installed, known.installed):
         return False
     return member == replace(
@@ -334,12 +317,7 @@ def _is_unchanged(member: Member, known: Member) -> bool:
 
 
 def leave(tx: Transaction, request: Leave) -> Reply:
-    """Remove a member at its own request.
-
-    If the request has a `linger_ms`, the member stops serving but stays registered for that long,
-    so that the acting version cannot rise before its successor has joined. If the node is
-    expected back, the store keeps a note about it.
-    """
+    """Remove a member at its own request (see `Leave`), and note if it is expected back."""
     record = tx.state.record
     if record is None or request.generation != record.generation:
         return Unverified(tx.view)
@@ -377,11 +355,7 @@ def leave(tx: Transaction, request: Leave) -> Reply:
 
 
 def exclude(tx: Transaction, request: Exclude) -> Reply:
-    """Remove a member by force, so that the cluster no longer waits for it.
-
-    Unless the request confirms that the member's process has stopped, it is refused until the
-    membership has expired (its lease has ended).
-    """
+    """Exclude a member if its lease has ended, or the request confirms that it has stopped."""
     state, record = tx.state, tx.state.record
     if record is None:
         return Unverified(tx.view)
@@ -436,11 +410,9 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
 
 
 def _exclusion_rule(tx: Transaction, known: Member, request: Exclude) -> str:
-    """Return why a member that may still run cannot be removed by force, or "" if it can.
+    """Return the rule that forbids excluding a member that may still run, or "".
 
-    The result is the name of the violated rule. Removal is safe only once the member's lease, the
-    time until which it may serve without contacting the store, has ended. For a member without a
-    lease, it is never safe.
+    That is safe only once its lease has ended, and so never without a lease.
     """
     if known.lease_ms == 0:
         return Rule.MAY_BE_ALIVE

@@ -43,12 +43,7 @@ PARKED_MAX = 1000  # more failures mean that the codec is broken, not the docume
 
 
 def convert(tx: Transaction, request: Convert) -> Reply:
-    """Write a batch of converted documents, save the progress, and return the next batch.
-
-    After the acting version has risen, a node repeats this request to convert one collection of
-    shared data to the new format. If there is no batch for the node, the reply says why: for
-    example, nothing is left, or another node has reserved the work.
-    """
+    """Write a batch of converted documents, save the progress, and reply with the next, if any."""
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
@@ -99,10 +94,7 @@ def _checkpoint(tx: Transaction, known: Checkpoint | None, raised_revision: int)
 
 
 def _unchanged_document(collection: CollectionState, result: Conversion) -> StoredDocument | None:
-    """Return the stored document that `result` was converted from, if it is still unchanged.
-
-    Return None if the document was overwritten or deleted since it was read for the conversion.
-    """
+    """Return the document that `result` was converted from; None if it has changed or is gone."""
     document = collection.documents.get(result.key)
     # mutant: R28
     same = document is not None and (document.format, document.stamp) == (
@@ -187,11 +179,7 @@ def _next_share(
 
 
 def audit(tx: Transaction, request: Audit) -> Reply:
-    """Check the next batch of a collection's documents for formats that are not converted yet.
-
-    The master repeats this request until a whole scan has found no document in an older format. The
-    reply says whether that is so, and how many unconverted documents this batch has.
-    """
+    """Count the older documents in the next batch of the master's scan; see `Audit`."""
     state, record = tx.state, tx.state.record
     # A newer master has taken over (R1).
     if record is None or tx.is_fenced(request.epoch, request.token):
@@ -226,10 +214,7 @@ def audit(tx: Transaction, request: Audit) -> Reply:
 
 
 def resolve(tx: Transaction, request: Resolve) -> Reply:
-    """Retry, skip or delete documents that could not be converted, as an operator has decided.
-
-    The reply says how many documents were affected.
-    """
+    """Retry, skip or delete documents that could not be converted, as an operator has decided."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # the store may have lost writes (R16)
         return Unverified(tx.view)

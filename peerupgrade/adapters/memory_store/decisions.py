@@ -38,10 +38,7 @@ _DRAWN_GAPS = 1000  # between epochs that two servers may assign at the same tim
 
 
 def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
-    """Set or end a hold.
-
-    If the request's `kind` is "pause", pause or resume the conversion of shared data instead.
-    """
+    """Set or end a hold or, with the `kind` "pause", a pause of the conversion."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -61,11 +58,7 @@ def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
 def write_command(
     tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
 ) -> Reply:
-    """Store an operator's command, such as the start of an upgrade, in the cluster's state.
-
-    The sender has validated the command against a copy of that state. If the state has changed
-    since, nothing is stored, and the reply is `Conflict`.
-    """
+    """Store an operator's command, unless the record that it was checked against has changed."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:
         return Unverified(tx.view)
@@ -93,11 +86,7 @@ def write_command(
 
 
 def _drawn_gap(token: str) -> int:
-    """Derive a small pseudo-random number from the random token that identifies a master.
-
-    The result is added to the number of the new master's term (its epoch), so that two servers are
-    unlikely to assign the same epoch. The script `claim.lua` uses the same formula.
-    """
+    """Derive a gap from the master's token as `claim.lua` does, so that servers' epochs differ."""
     drawn = 0
     for byte in token.encode():
         drawn = (31 * drawn + byte) % _DRAWN_GAPS
@@ -105,12 +94,10 @@ def _drawn_gap(token: str) -> int:
 
 
 def claim(tx: Transaction, request: Claim) -> Reply:
-    """Make the node that holds the election lock the master, and give it a new, higher number.
+    """Make the holder of the lock the master, with a higher epoch that fences older ones (R1).
 
-    That number, the epoch, is a fencing token: the store refuses decisions that carry an older one
-    (R1). Just after a failover, the old and the new server may both be assigning epochs. So until
-    the store has been checked for lost writes, a pseudo-random amount is added, which makes equal
-    epochs unlikely.
+    Just after a failover, the old and the new server may both be assigning epochs. So until the
+    store is verified, a pseudo-random amount is added, which makes equal epochs unlikely.
     """
     state, record = tx.state, tx.state.record
     if record is None or (tx.identity not in (record.identity, state.unverified_identity)):
@@ -147,11 +134,7 @@ def _note_overdue(tx: Transaction, record: ClusterRecord) -> None:
 
 
 def commit(tx: Transaction, request: Commit) -> Reply:
-    """Store a decision of the master, which is a new state of the cluster.
-
-    The write is refused if the cluster's state or its members have changed since the master read
-    them.
-    """
+    """Store the master's decision, unless the record or the members have changed since its read."""
     state, record = tx.state, tx.state.record
     if record is None or record.generation != request.record.generation:
         return Unverified(tx.view)
@@ -215,10 +198,7 @@ def acknowledge(state: StoreState, message: FloorAcknowledged, now_ms: int) -> C
 
 
 def _violated_rule(tx: Transaction, record: ClusterRecord, new: ClusterRecord) -> str:
-    """Return the name of the rule that forbids a change of the acting version, or else "".
-
-    `record` is the cluster's state before the change, and `new` is the state after it.
-    """
+    """Return the rule that forbids the acting version's change from `record` to `new`, or ""."""
     downgrades = new.downgrades != record.downgrades
     if new.acting_order < record.acting_order:  # mutant: R3
         return Rule.ACTING_LOWER

@@ -51,11 +51,7 @@ _STAMPS_PER_LAYOUT = 2**40  # mutant: R39 stamps
 
 
 def stale_reply(tx: Transaction, origin: Origin) -> Stale | None:
-    """Return the reply that refuses a write of shared data by an outdated node, or else None.
-
-    A node is outdated if its membership has ended, or if the acting version has changed since the
-    node prepared the write (R8).
-    """
+    """Return the refusal of a write whose `Origin` is outdated (R8), or else None."""
     record, is_partition = tx.state.record, tx.state.writers is not None
     if is_partition and (record is None or record.identity != tx.identity):  # mutant: R38
         return Stale("fence")
@@ -91,11 +87,7 @@ def purge(tx: Transaction, collection: CollectionState, most: int = PURGED_MAX) 
 
 
 def write(tx: Transaction, request: Write) -> Reply:
-    """Write or delete documents of one collection, all or none.
-
-    The reply is `Written`, or says why nothing was written: for example, the sender's acting
-    version is outdated, or a document has changed since the sender read it.
-    """
+    """Write or delete documents of one collection, all or none."""
     refused = stale_reply(tx, request.origin)
     if refused is not None:
         return refused
@@ -120,11 +112,7 @@ def write(tx: Transaction, request: Write) -> Reply:
 
 
 def _writes_forbidden_format(tx: Transaction, request: Write) -> bool:
-    """True if a write uses a data format that the cluster forbids at present as too new.
-
-    The formats of a newer release are forbidden during a downgrade, and while that release is only
-    being tried out.
-    """
+    """True if a write uses a format that is too new during a downgrade or a probation."""
     record = tx.state.record
     return record is not None and any(
         isinstance(change, Put) and record.refuses_format(change.format)
@@ -146,10 +134,7 @@ def _change(tx: Transaction, collection: CollectionState, change: Put | Delete) 
 
 
 def fetch(tx: Transaction, request: Fetch) -> Fetched:
-    """Read documents of one collection of shared data by their keys.
-
-    The reply has one entry for each key, which is None if the document is missing or has expired.
-    """
+    """Read documents by their keys, with None for each that is missing or has expired."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     documents = [collection.documents.get(key) for key in request.keys]
     expired = tuple(
@@ -160,11 +145,7 @@ def fetch(tx: Transaction, request: Fetch) -> Fetched:
 
 
 def scan(tx: Transaction, request: Scan) -> Scanned:
-    """Read the next page of documents from a collection.
-
-    The request's cursor says where the page begins. The reply also has the cursor of the following
-    page, which is "0" at the end.
-    """
+    """Read the next page of documents from a collection; see `Scanned`."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     cursor, page = read_page(collection, request.cursor, request.count)
     return Scanned(

@@ -26,21 +26,16 @@ from peerupgrade.core.model.record import ClusterRecord
 
 
 def read_member(tx: Transaction, request: ReadMember) -> MemberRead:
-    """Read the cluster's state, and the number that a member got when it last joined.
-
-    The caller passes both on to a partition (a part of the shared data, perhaps on another server),
-    which checks the member's writes against them.
-    """
+    """Read the record and a member's incarnation, which the caller passes on to a partition."""
     state = tx.state
     return MemberRead(state.incarnation_of(request.id), state.members_revision, tx.view)
 
 
 def fence(tx: Transaction, request: Fence) -> Reply:
-    """Tell a partition the cluster's current state, and whether one node may write.
+    """Tell a partition the cluster record, and whether one node may write.
 
-    A partition is a part of the shared data, perhaps on another server. It cannot read the
-    cluster's store, so it keeps a copy of these facts, called its fence. By that copy it refuses
-    writes from former members, and writes at an outdated acting version.
+    A partition cannot read the cluster's store, so it keeps a copy of these facts, called its
+    fence. By that it refuses the writes of former members, and those at an outdated version.
     """
     state, known, record = tx.state, tx.state.record, request.record
     if request.identity != tx.identity:  # mutant: R38 failover

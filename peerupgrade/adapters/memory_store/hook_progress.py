@@ -19,11 +19,7 @@ from peerupgrade.core.model.rules import Rule
 
 
 def save_hook(tx: Transaction, request: SaveHook) -> Reply:
-    """Save the progress of a hook.
-
-    The save is refused if that master was replaced, if this hook is not supposed to run at this
-    point of the upgrade, or if the hook has already succeeded.
-    """
+    """Save a hook's progress, unless its master was replaced, or it is not due or has succeeded."""
     state, record = tx.state, tx.state.record
     if record is None or tx.is_fenced(request.epoch, request.token):  # mutant: R1s
         return Fenced(tx.view)

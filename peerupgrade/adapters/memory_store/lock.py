@@ -22,17 +22,9 @@ def execute_lock(
     store: StoreState | None = None,
     identity: str = "",
 ) -> tuple[LockReply, list[Broadcast]]:
-    """Acquire, extend or release the master's lock on one in-memory server.
+    """Acquire, extend or release the master's lock; return the reply and the broadcasts.
 
-    The node that holds this lock becomes the master. Return the reply, and what to broadcast: the
-    master's heartbeat after an extension, or a notice that the lock was released.
-
-    Args:
-        lock: The state of the lock, which is changed in place.
-        request: The request to carry out.
-        now_ms: The time on the server's clock.
-        store: The state of the store, if this server is also the store.
-        identity: Identifies the server process in that case.
+    `store` and `identity` are given if this server is also the store.
     """
     held = bool(lock.token) and now_ms < lock.until_ms
     match request:

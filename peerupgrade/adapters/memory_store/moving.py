@@ -14,11 +14,7 @@ from peerupgrade.core.messages.requests import Import, Remove
 
 
 def import_documents(tx: Transaction, request: Import) -> Reply:
-    """Store documents that are being moved here, because the number of partitions is changing.
-
-    A partition is one of the parts into which the shared data is split across servers. A document
-    is ignored if this partition already has its key.
-    """
+    """Store documents that are moved to this partition, except those whose keys it has already."""
     record = tx.state.record
     if record is None or record.identity != tx.identity:  # it may have lost writes (R38)
         return Stale("fence")
@@ -32,11 +28,7 @@ def import_documents(tx: Transaction, request: Import) -> Reply:
 
 
 def remove(tx: Transaction, request: Remove) -> Removed:
-    """Delete documents from the partition that held them, after they were copied to another.
-
-    A partition is one of the parts into which the shared data is split across servers. The reply
-    says how many documents of the collection are left here.
-    """
+    """Delete documents that were copied to another partition, and reply how many are left."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     for key in request.keys:
         collection.drop(key)

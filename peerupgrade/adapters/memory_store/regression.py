@@ -104,11 +104,7 @@ def _would_leave_members_behind(
 
 
 def _is_unformed(record: ClusterRecord, persisted: ClusterRecord) -> bool:
-    """True if the store holds another cluster than a node remembers, with no acting version yet.
-
-    That happens if the store was wiped and a new cluster was created on it. `record` is the store's
-    state, and `persisted` is the state that the node has saved.
-    """
+    """True if the store was wiped, and has an unformed cluster instead of the `persisted` one."""
     return record.generation != persisted.generation and record.acting is None
 
 
@@ -180,11 +176,7 @@ def _restore_record(tx: Transaction, persisted: ClusterRecord, request: Attach) 
 
 
 def _mark_unverified(tx: Transaction, record: ClusterRecord, request: Attach) -> None:
-    """Mark the store as one that may have lost writes.
-
-    The store then changes no version until the members have sent their saved copies of the
-    cluster's state. Nothing happens if this server process is marked already.
-    """
+    """Mark the store as unverified, unless this server process is marked already."""
     if tx.state.unverified_identity != tx.identity or record.identity == tx.identity:
         tx.begin_quarantine(request.quarantine_ms)
         tx.add_history(

@@ -19,11 +19,7 @@ from peerupgrade.core.model.service import is_unconfirmed
 
 
 def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
-    """Grant a slot, unless too many members would then be down.
-
-    This permission is called a slot. The request names the members, and how many may be down at
-    once. It is also refused if someone else has the slot of one of these members.
-    """
+    """Grant slots, unless someone else has one of them, or too many members would be down."""
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted
@@ -53,11 +49,7 @@ def take_slot(tx: Transaction, request: TakeSlot) -> Reply:
 
 
 def return_slot(tx: Transaction, request: ReturnSlot) -> Reply:
-    """End a slot, once its members are up again.
-
-    This permission is called a slot. The request may instead say that the members were never taken
-    down, or that they have left the cluster.
-    """
+    """End slots whose members are up again, were never taken down, or have left the cluster."""
     untrusted = tx.untrusted_reply(request)
     if untrusted is not None:
         return untrusted
@@ -94,11 +86,7 @@ def _may_be_returned(
 
 
 def _down_members(tx: Transaction) -> set[str]:
-    """Return the names of the members that count against the limit of nodes down at once.
-
-    These are the members that have not confirmed the acting version, for example because they are
-    stopped, and those that have a slot.
-    """
+    """Return the members that have a slot, or have not confirmed the acting version."""
     record, members = tx.state.record, tx.state.members.values()
     assert record is not None
     return set(tx.state.slots) | {member.id for member in members if is_unconfirmed(record, member)}

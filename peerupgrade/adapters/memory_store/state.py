@@ -82,12 +82,7 @@ class Checkpoint(Struct, frozen=True):
 
 
 class Pass(Struct, frozen=True):
-    """The progress of the master's scan of a collection for documents in older formats.
-
-    With this scan, the master verifies that the conversion of shared data to a new format is
-    complete. It starts over if the acting version changes, or if the store's server process is
-    replaced.
-    """
+    """The progress of an `Audit`, which starts over with a new acting version or server process."""
 
     raised_revision: int
     identity: str
@@ -143,11 +138,7 @@ class CollectionState:
         self.count(document.format, 1)
 
     def drop(self, key: str) -> StoredDocument | None:
-        """Delete a document and return it, or return None if there is none with this key.
-
-        The document is also subtracted from the count of its format, and removed from the list of
-        failed conversions.
-        """
+        """Delete a document, also from the counts and the parked ones; return it, or None."""
         self.parked.pop(key, None)
         document = self.documents.pop(key, None)
         if document is not None:
@@ -228,10 +219,7 @@ class StoreState:
     ahead: RaiseAhead | None = None
 
     def incarnation_of(self, node_id: str) -> int:
-        """Return the number that a node got when it joined, or 0 if it may not write.
-
-        Each write of shared data must carry that number.
-        """
+        """Return a node's incarnation, which its writes must carry, or 0 if it may not write."""
         if self.writers is not None:
             writer = self.writers.get(node_id)
             return writer.incarnation if writer is not None else 0
@@ -285,19 +273,12 @@ class Transaction:
 
     @property
     def receives_documents(self) -> bool:
-        """True if this store holds a part of the shared data, and documents are being moved to it.
-
-        Documents are moved while the number of parts into which the data is split is changed.
-        """
+        """True if this is a partition to which documents are being moved."""
         record = self.state.record
         return self.state.writers is not None and record is not None and record.is_moving
 
     def is_fenced(self, epoch: int, token: str) -> bool:
-        """True if the caller is no longer master, because a newer one has begun (R1).
-
-        The caller identifies itself by `epoch` and by the random `token` of its election. The store
-        refuses the decisions of such a former master.
-        """
+        """True if the caller is no longer master, because a newer one has begun (R1)."""
         record = self.state.record
         if self.state.writers is not None:  # a partition does not know the tokens of masters
             return record is None or epoch < record.epoch
@@ -305,10 +286,7 @@ class Transaction:
         return record is None or epoch != record.epoch or token != self.state.master_token
 
     def untrusted_reply(self, request: TakeSlot | ReturnSlot | Exclude) -> Reply | None:
-        """Return the reply that refuses a request which is not safe now, or None if it may proceed.
-
-        A request is refused if the store may have lost writes, or if it comes from a former master.
-        """
+        """Return the refusal of an unverified store or for a former master; None to proceed."""
         record = self.state.record
         if record is None or record.identity != self.identity:  # mutant: R16f
             return Unverified(self.view)  # the store may have lost writes (R16)
@@ -318,11 +296,7 @@ class Transaction:
 
     @property
     def is_quarantined(self) -> bool:
-        """True while a store that may have lost writes waits for the members' saved states.
-
-        This waiting period, the quarantine, gives the members time to restore what was lost. The
-        result is also True if the period has not begun yet.
-        """
+        """True until an unverified store has given the members time to restore what was lost."""
         began = self.state.unverified_identity == self.identity
         return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
 
@@ -335,10 +309,7 @@ class Transaction:
         *,
         is_routine: bool = False,
     ) -> None:
-        """Store the cluster's new state, add the change to the history, and broadcast it.
-
-        In the history, `kind` names the change, `by` its author, and `inputs` the reason for it.
-        """
+        """Store the new record, broadcast it, and pass the other arguments on to `add_history`."""
         before = self.state.record
         self.state.record = record
         self.add_history(kind, by, inputs, before, is_routine=is_routine)
@@ -389,12 +360,7 @@ class Transaction:
         return known.has_lease_ended(self.now_ms) and known.id not in self.state.slots
 
     def health_since_ms(self, known: Member, health: Health | None) -> int:
-        """Return since when a member's program has had the health that it now reports.
-
-        `health` is the new report, and `known` is the stored member. If the state, such as healthy,
-        differs between the two, the result is the present time. A change of only the accompanying
-        text does not count.
-        """
+        """Return since when a program has had this state of health, whatever its text was."""
         before, now = known.health, health
         same = (before and before.state) == (now and now.state)
         return known.health_since_ms if same else self.now_ms
@@ -414,10 +380,7 @@ class Transaction:
         self._member_changed(member.id, member)
 
     def replace_member(self, known: Member | None, member: Member) -> None:
-        """Store a member. If it replaces another process of the same name, notify that process.
-
-        `known` is the member that was stored under this name before, if any.
-        """
+        """Store a member, and notify the `known` one of that name if it is another process."""
         self.put_member(member)
         if known is not None and known.token != member.token:
             self.broadcasts.append(MemberReplaced(known.id, known.incarnation))
@@ -500,11 +463,7 @@ class Transaction:
         return first + later
 
     def keep_scheme(self, scheme: str) -> None:
-        """Replace the cluster's list of versions by a node's list, if the node's is longer (R35).
-
-        Some clusters order their versions by an explicit list, to which each release appends its
-        own version. In other clusters, this has no effect.
-        """
+        """Adopt a node's list of versions if the cluster has one, and that is shorter (R35)."""
         record = self.state.record
         if record is not None:
             self.state.record = replace(record, scheme=latest_scheme(record.scheme, scheme))
@@ -530,10 +489,7 @@ class Transaction:
 
 
 def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
-    """Return the cluster's whole state in the store, with its members, as one `Snapshot`.
-
-    `identity` is the id of the store's server process.
-    """
+    """Return the cluster's whole state in the store, with its members, as one `Snapshot`."""
     return Snapshot(
         record=state.record,
         members=dict(state.members),
@@ -558,20 +514,13 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
 
 
 def _went_down(member: Member, slot: Slot) -> bool:
-    """True if a member has gone out of service since permission was given to take it down.
-
-    It has if it is marked as away, or if its program has become unhealthy since then.
-    """
+    """True if a member is away, or its program has become unhealthy since its slot was taken."""
     has_stopped = not is_healthy(member.health) and member.health_since_ms >= slot.at_ms
     return member.membership is MembershipState.AWAY or has_stopped
 
 
 def _has_restarted(known: Member | None, member: Member) -> bool:
-    """True if a member's program has exited since the member's last report.
-
-    The program may be healthy again by now, so its count of restarts is compared. `known` is the
-    member as that report left it, or None if it is new, which gives False.
-    """
+    """True if a known member's program has exited since its last report, even if it is back."""
     if known is None or known.health is None or member.health is None:
         return False
     return member.health.restarts > known.health.restarts

@@ -83,14 +83,7 @@ class RedisBus:
         return 0.0 if self.failure is None else now_s - self._failed_at_s
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
-        """Receive the cluster's broadcasts until cancelled or closed; reconnect if necessary.
-
-        Args:
-            receive: The function to call with each message, and with a `Subscribed` message after
-                each new subscription, because broadcasts may have been missed before it.
-            members: Whether to follow the changes of members instead of those of the cluster's own
-                state, such as its versions.
-        """
+        """Receive broadcasts until cancelled or closed; see `ports.Bus.listen`."""
         channels = [self._keys.members_channel if members else self._keys.record_channel]
         if self._node_id and not members:
             channels.append(self._keys.node_channel(self._node_id))

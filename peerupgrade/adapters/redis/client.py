@@ -139,11 +139,7 @@ class StoreClient:
             connection.post(*command, then=then)
 
     async def begin(self, doing: str) -> Shared:
-        """Return the connection for a request, opening it if necessary.
-
-        Call `end` after the request, to give the connection back. `doing` describes the request in
-        error messages, for example "read the history".
-        """
+        """Return the connection for a request as `use` does. Call `end` to give it back."""
         shared = self._shared
         if shared is None or shared.connection.lost.done():
             shared = await self._connect_or_borrow(doing)
@@ -171,10 +167,7 @@ class StoreClient:
             raise explained(error, self._link.url, doing) from error
 
     def _works(self, shared: Shared, error: Exception) -> bool:
-        """Return True if the connection can be kept after this error.
-
-        Keeping it is preferred, because broadcasts are lost while the node reconnects.
-        """
+        """True if the connection can be kept after this error, so that no broadcast is lost."""
         if not isinstance(error, ReplyError):
             return False
         if self._link.server is not None:

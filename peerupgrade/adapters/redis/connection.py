@@ -46,21 +46,11 @@ class Commands(ABC):
         """Send a Redis command without waiting, and return a future for its reply."""
 
     async def ask(self, *command: Arg) -> Any:
-        """Send a command, at most once, and return the reply.
-
-        Raises:
-            ReplyError: The server replied with an error.
-            OSError, ProtocolError: The connection is lost.
-        """
+        """Send a command at most once, and return the reply or raise one of `CONNECTION_ERRORS`."""
         return await self.begin(*command)
 
     async def run(self, script: Script, keys: Sequence[str | bytes], *args: Arg) -> list[Any]:
-        """Run a Lua script once and return its reply; send its source only if the server lacks it.
-
-        Raises:
-            ReplyError: The server replied with an error.
-            OSError, ProtocolError: The connection is lost.
-        """
+        """Like `ask`, for a Lua script. Its source is sent only if the server lacks it."""
         try:
             try:
                 reply = await self.ask(b"EVALSHA", script.sha, len(keys), *keys, *args)
@@ -120,12 +110,7 @@ class StoreConnection(Commands, asyncio.Protocol):
         self.has_reached_server = False
 
     async def open(self, round_trips: int = 1) -> None:
-        """Open the socket, which may take that many round trips, and log in.
-
-        Raises:
-            ReplyError: The server refuses the connection.
-            OSError, ProtocolError: No connection could be made.
-        """
+        """Connect in so many round trips and log in, or raise one of `CONNECTION_ERRORS`."""
         opened = self._expect_reply(round_trips, decodes=False)
         self._connecting = self._loop.create_task(self._connect())
         try:
@@ -178,11 +163,7 @@ class StoreConnection(Commands, asyncio.Protocol):
     # --- commands ---------------------------------------------------------------------------------
 
     def begin(self, *command: Arg, decodes: bool = True) -> asyncio.Future[Any]:
-        """Send a Redis command without waiting, and return a future for its reply.
-
-        The caller need not await the future. If the server replies with an error, the future fails
-        with `ReplyError`. A lost connection causes `OSError` or `ProtocolError`.
-        """
+        """Send a command, and return a future with the outcome of `ask`, which may be ignored."""
         size = self._send(command)
         return self._expect_reply(1 + (size // _WINDOW_BYTES).bit_length(), decodes=decodes)
 
@@ -203,12 +184,7 @@ class StoreConnection(Commands, asyncio.Protocol):
         self._pending += [(self._step + STEPS, None, False)] * (2 if then else 1)
 
     async def subscribe(self, channels: Sequence[str], receive: Receive) -> None:
-        """Subscribe to pub/sub channels, and call `receive` with each of their messages.
-
-        Raises:
-            ReplyError: The server replied with an error.
-            OSError, ProtocolError: The connection is lost.
-        """
+        """Call `receive` with each message of these channels. This fails as `ask` does."""
         for channel in channels:
             self._receivers.setdefault(channel, []).append(receive)
         for reply in [self.begin(b"SUBSCRIBE", channel) for channel in channels]:

@@ -330,12 +330,7 @@ class RedisData:
 
 
 def _origin(origin: Origin) -> tuple[str, str, str, str]:
-    """Convert a writing node's identity and acting version to arguments for the Lua scripts.
-
-    The scripts refuse the write if the node's membership or its acting version is outdated. The
-    four arguments are the node's name, the number that it got when it joined, the cluster's id, and
-    the number of the state change that set the acting version.
-    """
+    """Convert an `Origin` to the four arguments by which the Lua scripts fence a write."""
     return (origin.id, str(origin.incarnation), origin.generation, str(origin.raised_revision))
 
 

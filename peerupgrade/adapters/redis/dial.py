@@ -32,11 +32,7 @@ _INSTALL = (
 
 @cache
 def load_redis_py() -> None:
-    """Import redis-py before a time limit is running.
-
-    Raises:
-        ConfigError: It is missing or too old, or the program has replaced it.
-    """
+    """Import redis-py before a time limit is running; raise `ConfigError` if it is unusable."""
     try:
         import hiredis  # noqa: F401 - redis-py would silently use another parser
 
@@ -68,14 +64,10 @@ def _check_redis_py() -> None:
 async def dial(
     url: StoreUrl, address: Address | None, names: HostNames, timeout_s: float
 ) -> StoreConnection:
-    """Connect to one server, with the credentials and the database of `url`.
+    """Connect to one server with the login of `url`, or raise one of `CONNECTION_ERRORS`.
 
     `address` is None if the URL names a Unix socket. The time limit applies to each round trip, and
     not to the name lookup.
-
-    Raises:
-        ReplyError: The server refuses the connection.
-        OSError, ProtocolError: No connection could be made.
     """
     connect = partial(_open, url, address, names, timeout_s)
     try:
@@ -144,11 +136,7 @@ async def _routes(url: StoreUrl, address: Address | None, names: HostNames) -> l
 
 
 def _tls_of(url: StoreUrl) -> ssl.SSLContext:
-    """Build the TLS context for connections to the store from the options in its URL.
-
-    Raises:
-        ConfigError: A file that the URL names cannot be used.
-    """
+    """Build the TLS context of a store's URL; raise `ConfigError` if a file is unusable."""
     try:
         bounded.check_sizes(url.ca_file, url.certificate_file, url.key_file)
         tls = ssl.create_default_context(cafile=url.ca_file or None, capath=url.ca_path or None)

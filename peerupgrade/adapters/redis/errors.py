@@ -316,10 +316,7 @@ def redis_errors(url: StoreUrl, doing: str) -> Iterator[None]:
 
 
 def explained(error: Exception, url: StoreUrl, doing: str) -> PeerUpgradeError:
-    """Convert a Redis or socket error to an error that names the store and says what to do.
-
-    `doing` describes the attempt that has failed, such as "read the history".
-    """
+    """Return the error that `redis_errors` raises in place of a Redis or socket error."""
     meaning = _meaning(error, url)
     if doing == "connect" and meaning is (_SLOW if url.tls else _CLOSED) and url.kind != "unix":
         port, scheme = ("without", "redis") if url.tls else ("for", "rediss")
@@ -385,10 +382,7 @@ def _by_reply(text: str, url: StoreUrl) -> _Meaning | None:
 
 
 def _command_in(text: str) -> str:
-    """Find the command in an error such as "unknown command 'XADD', with args ...".
-
-    If the error names none, return "that is needed", which takes its place in a message.
-    """
+    """Find the command in an error such as "unknown command 'XADD'", or return words for it."""
     quoted = re.search(r"['`]([^'`]+)['`]", text)
     return quoted[1].upper() if quoted else "that is needed"
 

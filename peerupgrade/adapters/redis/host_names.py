@@ -37,11 +37,7 @@ class HostNames:
         self._hosts: dict[str, _Host] = {}
 
     async def addresses_of(self, name: str) -> tuple[str, ...]:
-        """Return the IP addresses to which a new connection should go.
-
-        Raises:
-            socket.gaierror: No address is known.
-        """
+        """Return the IP addresses for a new connection, or raise `socket.gaierror`."""
         if is_ip_address(name):
             return (name,)
         host, now_s = self._hosts.setdefault(name, _Host()), asyncio.get_running_loop().time()

@@ -54,18 +54,12 @@ class Keys:
         return self._named("history")
 
     def notes(self, book: str) -> str:
-        """Return the key of a hash in which nodes keep notes, such as sent notifications.
-
-        `book` is the name of the set of notes.
-        """
+        """Return the key of a hash in which nodes keep notes, such as sent notifications."""
         return self._named(book)
 
     @property
     def lock(self) -> str:
-        """The key of the lock that elects the master, on each server that votes in the election.
-
-        Its value is the random token that identifies the master.
-        """
+        """The key of the master's lock on each lock server, whose value is the master's token."""
         return self._named("lock")
 
     @property
@@ -132,10 +126,7 @@ class Keys:
         return self._named(f"data:{collection}")
 
     def data(self, collection: str) -> tuple[str, ...]:
-        """Return all Redis keys of a collection, in the order that the Lua scripts expect.
-
-        Besides the key of its records, it has keys for bookkeeping, such as their expiry times.
-        """
+        """Return a collection's keys for records and bookkeeping, in the Lua scripts' order."""
         kinds = ("about", "expiry", "parked", "skipped")
         named = (self._named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)
@@ -166,12 +157,10 @@ def slot_of(cluster: str) -> int:
 
 @lru_cache(maxsize=8)
 def partition_names(cluster: str, layout: Layout) -> Sequence[str]:
-    """Return the name that each partition of the shared data uses in its Redis keys.
+    """Return the name that each partition of a layout uses in its Redis keys.
 
-    The data is split into partitions to spread it over several servers. `layout` gives the number
-    of partitions, and identifies this particular split, so that a later one uses other keys. The
-    names are chosen so that the hash slots of the partitions are evenly spaced. So each primary of
-    a Redis Cluster gets its share of them.
+    A later layout has other names. Their hash slots are evenly spaced, so that each primary of a
+    Redis Cluster gets its share of them.
     """
     partitions = layout.partitions
     share, names = CLUSTER_SLOTS / partitions, dict[int, str]()

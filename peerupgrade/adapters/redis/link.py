@@ -191,13 +191,9 @@ class RedisLink:
         )
 
     async def ask_owner(self, connection: StoreConnection, address: Address) -> Address:
-        """Ask the Redis Cluster server at `address` which server holds this link's key.
+        """Ask a Redis Cluster's server at `address` which one, perhaps itself, holds the key.
 
-        `connection` leads to that server. The result may be `address` itself.
-
-        Raises:
-            ReplyError: The server replied with an error other than a redirection.
-            OSError, ProtocolError: The connection is lost.
+        This fails as `connection.ask` does, except for a redirection.
         """
         try:
             await connection.ask("EXISTS", self.slot_key)

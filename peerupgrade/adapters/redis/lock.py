@@ -114,10 +114,7 @@ class RedisLockServer:
         self._named = set[ServerProblem]()
 
     async def call(self, request: LockRequest) -> LockReply:
-        """Ask the server once to grant, extend or release the lock that makes a node the master.
-
-        The reply's `answered` is False if the server did not answer in time.
-        """
+        """Send one request about the master's lock; the reply says whether it was `answered`."""
         is_first, began_s = self._voter is None, self._now_s()
         try:
             async with listening_for(self._timeout_s):

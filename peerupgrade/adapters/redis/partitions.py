@@ -25,14 +25,9 @@ _CLOSED_S, _CLOSED_POLL_S = 5.0, 0.005
 
 
 class PartitionedStore:
-    """A store whose shared data is split into parts (partitions), perhaps on several servers.
+    """A `ports.Store` that sends each request for shared data to the right partitions.
 
-    It sends each request for shared data to the right partitions, and implements `ports.Store`.
-
-    Args:
-        store: The store with the cluster's own state.
-        cluster: The name of the cluster.
-        connect: Makes the store of a partition, given the name that the partition uses in its keys.
+    `store` has the cluster record. `connect` makes a partition's store from the name in its keys.
     """
 
     def __init__(
@@ -46,11 +41,7 @@ class PartitionedStore:
         self.read_notes, self.write_notes = store.read_notes, store.write_notes
 
     async def call(self, request: Request) -> Reply:
-        """Send a request to the cluster's store, or to the partitions that hold its data.
-
-        Partitions are the parts into which shared data is split across servers. A write waits for a
-        moment while the number of partitions is being changed.
-        """
+        """Send a request to the store or its partitions. A write waits while the layout changes."""
         if isinstance(request, _BY_KEY) and self._store.has_all_data:
             reply = await self._store.call(request)
             if reply != Stale("layout"):
@@ -101,8 +92,5 @@ class PartitionedStore:
         return self._partitions[place]
 
     async def aclose(self) -> None:
-        """Close the connections to the server with the cluster's own state.
-
-        Those to the servers that hold parts of the shared data are closed by `Servers`.
-        """
+        """Close the connections to the store. `Servers` closes those to the partitions."""
         await self._store.aclose()

@@ -59,10 +59,7 @@ class ServerProblem:
 
 
 async def preflight(connection: StoreConnection) -> ServerFacts:
-    """Read a server's version, role and configuration.
-
-    Call this inside a `redis_errors` block, which turns Redis errors into errors for users.
-    """
+    """Read a server's version, role and configuration, inside a `redis_errors` block."""
     about, config = connection.begin("INFO"), connection.begin("CONFIG", "GET", "appendfsync")
     lag = connection.begin("CONFIG", "GET", _LAG)
     info = await read_info(about)

@@ -138,11 +138,7 @@ class RedisPyConnection(AbstractConnection):
     pack = staticmethod(cast("Callable[[tuple[Any, ...]], bytes]", pack_command))
 
     def parse(self, data: bytes) -> Iterator[tuple[Any, bool]]:
-        """Yield each reply or push that these bytes complete, and whether it is a push.
-
-        Raises:
-            ProtocolError: The bytes are not valid.
-        """
+        """Yield each completed reply and whether it is a push, or raise `ProtocolError`."""
         try:
             for parsed in cast("_Parser", self._parser).parse(data):
                 is_error = isinstance(parsed, Exception)

@@ -8,10 +8,7 @@ from importlib import resources
 
 
 class Script:
-    """A Lua script for Redis, joined together from files in `lua/`.
-
-    Servers know a script by its hash, so its source is sent to each server only once.
-    """
+    """A Lua script that is joined from files in `lua/`, and sent to each server only once."""
 
     def __init__(self, *files: str) -> None:
         folder = resources.files("peerupgrade.adapters.redis") / "lua"

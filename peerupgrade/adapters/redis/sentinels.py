@@ -172,10 +172,7 @@ class Sentinels:
 
     @asynccontextmanager
     async def following(self, timeout_s: float = 1.0) -> AsyncIterator[None]:
-        """Watch the Redis Sentinels for failovers until the `async with` block ends.
-
-        When they replace the primary server, the connections to the old primary are closed.
-        """
+        """During the block, close the connections to a primary that the Sentinels replace."""
         try:
             self._follow_all(self._url_of().hosts, timeout_s)
             yield
@@ -276,11 +273,7 @@ class Sentinels:
         return None
 
     async def confirm(self, connection: StoreConnection) -> None:
-        """Ask the Sentinels whether the write that `connection` has just answered will last.
-
-        Raises:
-            OSError: Its server is being replaced, or the connection is lost for another reason.
-        """
+        """Raise `OSError` unless the Sentinels agree that this connection's last write lasts."""
         if not self._questions:
             # The writes that share these questions run before `clear`. Callbacks run in order, so
             # those writes have already been answered.

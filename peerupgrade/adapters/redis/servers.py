@@ -62,10 +62,7 @@ class Servers:
         return [*spares, self.own] if address is None and self.own is not None else spares
 
     async def _find(self, link: RedisLink) -> Address | None:
-        """Return the address of the Redis Cluster server that holds the key `link.slot_key`.
-
-        Return None if the store is not a Redis Cluster.
-        """
+        """Return the server that holds `link.slot_key`; None unless this is a Redis Cluster."""
         if link.url.kind != "cluster":
             return None
         for (address, *_), client in tuple(self._clients.items()):
@@ -104,10 +101,7 @@ class PartitionClient(StoreClient):
         self._server: StoreClient | None = None
 
     async def begin(self, doing: str) -> Shared:
-        """Return a connection to the server with this part of the data, looking it up if needed.
-
-        `doing` describes the request in error messages.
-        """
+        """Return a connection to the server with this part of the data, looking it up if needed."""
         if self._server is None:
             self._server = await self._servers.client_of(self._link, timeout_s=self._timeout_s)
         try:
@@ -117,11 +111,7 @@ class PartitionClient(StoreClient):
             raise
 
     async def end(self, shared: Shared, doing: str, error: BaseException | None) -> None:
-        """Give back a connection after a request.
-
-        If `error` suggests that this part of the shared data has moved to another server, the next
-        request looks the server up again.
-        """
+        """Give back a connection, and forget its server if `error` suggests that the keys moved."""
         if isinstance(error, CONNECTION_ERRORS) and not (
             isinstance(error, ReplyError) and not error.may_be_elsewhere
         ):

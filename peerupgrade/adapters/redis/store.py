@@ -253,14 +253,7 @@ class RedisStore:
         return newest is None or (newest.repartition is None and newest.data_layout.is_own_store)
 
     async def call(self, request: Request) -> Reply:
-        """Run a request on the store at most once, and return its reply or `Failed`.
-
-        `Failed` says why there was no usable reply. While a Redis Cluster is moving the keys and
-        refuses the request, this waits and retries.
-
-        Raises:
-            ConfigError: The settings are wrong.
-        """
+        """Run a request as `ports.Store.call` says; retry while a Redis Cluster moves the keys."""
         is_poll = self._is_partition and isinstance(request, ReadSnapshot)  # it comes again anyway
         waits_until_s = time.monotonic() + (0.0 if is_poll else _MOVING_S)
         while True:
@@ -297,14 +290,7 @@ class RedisStore:
         self.client.post(*script, floor, message.id, message.incarnation, then=publish)
 
     async def history(self, count: int) -> list[dict[str, str]]:
-        """Return the newest `count` entries of the log of the cluster's changes, newest first.
-
-        Each entry is a dictionary of its fields, including its `id`.
-
-        Raises:
-            UnavailableError: There was no reply.
-            ConfigError: The settings are wrong.
-        """
+        """Like `ports.Store.history`; wrong settings raise `ConfigError`."""
         async with self._reader.use("read the history") as connection:
             entries = await connection.ask(
                 b"XREVRANGE", self._keys.history, b"+", b"-", b"COUNT", count
@@ -312,23 +298,13 @@ class RedisStore:
         return [{"id": entry_id, **_map(flat)} for entry_id, flat in entries]
 
     async def read_notes(self, book: str) -> dict[str, str]:
-        """Return a named set of notes that nodes keep in the store, such as sent notifications.
-
-        Raises:
-            UnavailableError: There was no reply.
-            ConfigError: The settings are wrong.
-        """
+        """Like `ports.Store.read_notes`; wrong settings raise `ConfigError`."""
         async with self.client.use(f"read the notes {book}") as connection:
             notes: dict[str, str] = await connection.ask(b"HGETALL", self._keys.notes(book))
         return notes
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
-        """Add or change entries in a named set of notes. An empty text removes an entry.
-
-        Raises:
-            UnavailableError: There was no reply.
-            ConfigError: The settings are wrong.
-        """
+        """Like `ports.Store.write_notes`; wrong settings raise `ConfigError`."""
         kept = [part for entry in changes.items() if entry[1] for part in entry]
         gone = [key for key, text in changes.items() if not text]
         async with self.client.use(f"write the notes {book}") as connection:
@@ -468,11 +444,7 @@ def _arguments(request: Request, known: ClusterRecord | None) -> Mapping[str, ob
 
 
 def _read_reply(raw: Sequence[Any], view: View) -> Reply:
-    """Convert the raw answer of a Lua script to a `Reply`.
-
-    `view` has the cluster's state, which was already parsed from the same answer. Most replies
-    contain it.
-    """
+    """Convert a Lua script's answer to a `Reply`, given the `view` that was parsed from it."""
     status, rest = raw[0], raw[4:]
     if status in _PLAIN:
         return _PLAIN[status](view)
@@ -516,10 +488,7 @@ def _read_numbers(status: str, *rest: str, view: View) -> Reply:
 
 
 def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
-    """Return the cluster's state after a write by the master, given the state before it.
-
-    `text` is from the store's reply to that write, and lists only what has changed.
-    """
+    """Return the record after the master's write, from the changes in the store's reply."""
     change = broadcast_from_text(text)
     applied = with_known(change, known) if isinstance(change, RecordChange) else None
     if not isinstance(applied, RecordChanged):

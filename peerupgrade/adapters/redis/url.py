@@ -105,10 +105,7 @@ class StoreUrl:
         return self.redacted
 
     def at(self, address: Address | None) -> StoreUrl:
-        """Return this URL with `address` as its only host, to name one server in a message.
-
-        The URL is returned unchanged if it is not that of a Redis Cluster, or if `address` is None.
-        """
+        """Return this URL for a message; a Redis Cluster's gets `address` as its only host."""
         return (
             self if self.kind != "cluster" or address is None else replace(self, hosts=(address,))
         )

@@ -85,11 +85,7 @@ def record_to_fields(record: ClusterRecord) -> dict[str, str]:
 
 
 def record_from_fields(fields: Mapping[str, str]) -> ClusterRecord:
-    """Parse the cluster's state from the store's map of strings, ignoring unknown fields.
-
-    Raises:
-        DataError: A field cannot be read, or one without a default is missing.
-    """
+    """Parse the cluster record, ignoring unknown fields, or raise `DataError`."""
     return _from_fields(ClusterRecord, fields)
 
 
@@ -99,47 +95,27 @@ def member_to_fields(member: Member) -> dict[str, str]:
 
 
 def member_from_fields(fields: Mapping[str, str]) -> Member:
-    """Parse the state of a member from the store's map of strings.
-
-    Raises:
-        DataError: A field cannot be read, or one without a default is missing.
-    """
+    """Parse a stored member, or raise `DataError`."""
     return _from_fields(Member, fields)
 
 
 def tombstone_from_fields(fields: Mapping[str, str]) -> Tombstone:
-    """Parse the store's entry about a member that was excluded from the cluster.
-
-    Raises:
-        DataError: A field cannot be read, or one without a default is missing.
-    """
+    """Parse the store's entry about an excluded member, or raise `DataError`."""
     return _from_fields(Tombstone, fields)
 
 
 def slot_from_fields(fields: Mapping[str, str]) -> Slot:
-    """Parse the store's entry for a slot.
-
-    Raises:
-        DataError: A field cannot be read, or one without a default is missing.
-    """
+    """Parse a stored slot, or raise `DataError`."""
     return _from_fields(Slot, fields)
 
 
 def hook_from_fields(fields: Mapping[str, str]) -> HookState:
-    """Parse the stored progress of a hook.
-
-    Raises:
-        DataError: A field cannot be read, or one without a default is missing.
-    """
+    """Parse the stored progress of a hook, or raise `DataError`."""
     return _from_fields(HookState, fields)
 
 
 def request_to_fields(request: Request) -> _Fields:
-    """Convert a request to the store into the map of strings that its Lua script takes.
-
-    The store carries out each request by running such a script. If the request contains the
-    cluster's state or a member, that becomes a nested map.
-    """
+    """Convert a request to the strings for its Lua script; a record or a member is nested."""
     return _to_fields(request)
 
 
@@ -157,11 +133,7 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
-    """Encode the message by which a member acknowledges that the acting version will rise.
-
-    The message goes to the master, and is the only broadcast that nodes send themselves. Lua
-    scripts write all others.
-    """
+    """Encode the acknowledgement of a floor, the only broadcast that no Lua script writes."""
     return msgspec.json.encode({**_flat(message), "kind": "floor_acknowledged"})
 
 
@@ -212,11 +184,7 @@ def _clean(text: str) -> str:
 
 @cache
 def _key_names(kind: type) -> Mapping[str, str]:
-    """Map each field of a struct type to the name of the extra entry for its sort key, or to "".
-
-    Only fields that hold a version have a sort key: a string by which the store's Lua scripts
-    compare versions.
-    """
+    """Map each field to the entry with its sort key for Lua, or to "" if it has no version."""
     return {
         name: f"{name}_key" if Version in (hint, *get_args(hint)) else ""
         for name, hint in get_type_hints(kind).items()
@@ -231,13 +199,7 @@ def _from_fields(kind: type[_T], fields: Mapping[str, Any]) -> _T:
 
 
 def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Parse the entries of a map of strings into values for the fields of the struct `kind`.
-
-    Return the values by field name. Entries that are not fields of `kind` are ignored.
-
-    Raises:
-        DataError: A value cannot be read.
-    """
+    """Parse those entries that are fields of the struct `kind`, or raise `DataError`."""
     values, readers = dict[str, Any](), _readers(kind)
     for name, text in fields.items():
         reader = readers.get(name)
@@ -262,11 +224,7 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
 
 @cache
 def _readers(kind: type) -> Mapping[str, tuple[Callable[[Any], object], bool, str]]:
-    """Return how to parse each field of a struct type from the store's strings, by field name.
-
-    Each value has three items: the parsing function; whether "" stands for None; and, for a field
-    that holds a version, the name of the extra entry by which the store sorts it (otherwise "").
-    """
+    """Return each field's parser, whether "" stands for None, and its name in `_key_names`."""
     hints = get_type_hints(kind)
     return {name: (*_reader(hints[name]), key) for name, key in _key_names(kind).items()}
 
@@ -322,14 +280,9 @@ def persisted_to_bytes(state: PersistedState) -> bytes:
 def persisted_from_bytes(
     data: bytes, convert: Callable[[Mapping[str, Any]], Mapping[str, Any]] | None = None
 ) -> PersistedState:
-    """Decode the state that a node has saved on its disk.
+    """Decode the result of `persisted_to_bytes`, or raise `DataError` if it is damaged.
 
-    Args:
-        data: The result of `persisted_to_bytes`.
-        convert: A function that brings the fields of an older release to today's format.
-
-    Raises:
-        DataError: The data is truncated or damaged, or has another format.
+    `convert` brings the fields of an older release to today's format.
     """
     if len(data) < _HEADER.size:
         raise DataError("the persisted state is truncated", hint=RESTORE_HINT)

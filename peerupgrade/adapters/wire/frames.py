@@ -80,17 +80,10 @@ class Frames:
         self._counter = _COUNTER_END
 
     def datagram(self, packet: Packet) -> bytes | None:
-        """Encode a gossip packet as a frame that fits into a UDP datagram.
+        """Encode a packet for a UDP datagram, or raise `FrameError`; None if it needs TCP.
 
-        A packet carries heartbeats, each of which is the state of one node. If the packet is too
-        large, the last heartbeats are dropped, because other packets will carry them. A packet with
-        the full list of nodes is never shortened.
-
-        Returns:
-            The frame, or None if the packet must be sent over TCP.
-
-        Raises:
-            FrameError: The packet cannot be encoded.
+        The last heartbeats of a packet that is too large are dropped, because other packets will
+        carry them. A packet with the full list of nodes is never shortened.
         """
         if packet is not self._encoded[0]:  # news goes to several nodes in a row
             self._encoded = (packet, packet_to_bytes(packet))
@@ -104,11 +97,7 @@ class Frames:
         return self._seal(payload)
 
     def stream(self, packet: Packet) -> bytes:
-        """Encode a gossip packet as a frame for a TCP connection, without shortening it.
-
-        Raises:
-            FrameError: The packet is too large, or cannot be encoded.
-        """
+        """Encode a whole gossip packet as a frame for a TCP connection, or raise `FrameError`."""
         payload = packet_to_bytes(packet)
         size = len(payload) + self._overhead
         if size > STREAM_BYTES_MAX:
@@ -119,12 +108,9 @@ class Frames:
         return self._seal(payload)
 
     def open(self, frame: bytes, bytes_max: int = STREAM_BYTES_MAX) -> Packet:
-        """Verify and decrypt a frame from the network, and return the gossip packet in it.
+        """Verify and decrypt a frame of at most `bytes_max`, and return the gossip packet in it.
 
-        A frame that is longer than `bytes_max` is refused.
-
-        Raises:
-            FrameError: The frame is refused. Other exceptions never occur, whatever the bytes.
+        A refusal raises `FrameError`. Other exceptions never occur, whatever the bytes.
         """
         if len(frame) > bytes_max:
             raise FrameError(
@@ -199,23 +185,14 @@ class Frames:
 
 
 def _datagram_bytes(packet: Packet) -> int:
-    """Return the size limit for the UDP datagram that carries this gossip packet.
-
-    A packet carries heartbeats, each of which is the state of one node. The limit is higher than
-    usual if the first of them is large, as that of a node with many labels is. Otherwise that
-    heartbeat could never be sent.
-    """
+    """Return a datagram's size limit, raised if its first heartbeat could never be sent in it."""
     first = () if isinstance(packet, Table) else packet.news[:1]
     is_large = any(heartbeat_bytes(beat) > _LARGE_HEARTBEAT_BYTES for beat in first)
     return DATAGRAM_BYTES_MAX if is_large else DATAGRAM_BYTES_USUAL
 
 
 def _fitting(packet: Ping | PingRequest | Ack | Update, spare: int) -> Packet | None:
-    """Shorten a gossip packet to `spare` bytes by dropping the last of the heartbeats it carries.
-
-    Each heartbeat is the state of one node. Return None if the packet is too large even without any
-    heartbeats.
-    """
+    """Drop a packet's last heartbeats until it has `spare` bytes; None if that is not enough."""
     spare -= len(packet_to_bytes(replace(packet, news=()))) + _ARRAY_BYTES
     if spare < 0:
         return None

@@ -54,11 +54,9 @@ class Key:
 
     @classmethod
     def from_text(cls, text: str) -> Key:
-        """Parse a key from its base64 text.
+        """Parse a key from its base64 text, or raise `ConfigError`.
 
-        Raises:
-            ConfigError: The text is not a key. The message does not repeat it, because it may be a
-                real key with a typo.
+        The message does not repeat the text, because it may be a real key with a typo.
         """
         try:
             secret = b64decode(text.strip(), validate=True)
@@ -80,11 +78,7 @@ class Key:
         return self._cipher.encrypt(nonce, plain, header)
 
     def open(self, nonce: bytes, sealed: bytes | memoryview, header: bytes) -> bytes:
-        """Decrypt `sealed` and return the plain bytes, verifying the unencrypted `header` too.
-
-        Raises:
-            FrameError: The data or the header was changed, or belongs to another cluster.
-        """
+        """Decrypt `sealed`; raise `FrameError` if it or `header` was changed, or is foreign."""
         try:
             return self._cipher.decrypt(nonce, sealed, header)
         except self._invalid:
@@ -127,11 +121,7 @@ class Keyring:
         return self._by_id.get(key_id)
 
     def named(self, name: str) -> Key:
-        """Return the key with this name, which is its id in hexadecimal.
-
-        Raises:
-            ConfigError: The key is not in the keyring.
-        """
+        """Return the key whose id is this hexadecimal name, or raise `ConfigError`."""
         for key in self.keys:
             if key.name == name:
                 return key
@@ -139,30 +129,18 @@ class Keyring:
         raise ConfigError(f"the keyring has no key {name!r}", hint=f"it has {known}")
 
     def adding(self, key: Key) -> Keyring:
-        """Return a copy of the keyring with one more key, which is used only to decrypt for now.
-
-        Raises:
-            ConfigError: The key is already there.
-        """
+        """Return a copy in which one more key decrypts; raise `ConfigError` if it is not new."""
         if key.id in self._by_id:
             raise ConfigError(f"key {key.name} is already in the keyring", hint="no action needed")
         return Keyring((*self.keys, key))
 
     def using(self, name: str) -> Keyring:
-        """Return a copy of the keyring in which the named key encrypts.
-
-        Raises:
-            ConfigError: The key is not in the keyring.
-        """
+        """Return a copy in which the named key encrypts; raise `ConfigError` if it is unknown."""
         chosen = self.named(name)
         return Keyring((chosen, *(key for key in self.keys if key is not chosen)))
 
     def removing(self, name: str) -> Keyring:
-        """Return a copy of the keyring without the named key.
-
-        Raises:
-            ConfigError: The key is not in the keyring, or it is the one that encrypts.
-        """
+        """Return a copy without the named key; raise `ConfigError` if it is unknown or encrypts."""
         removed = self.named(name)
         if removed is self.sealing:
             raise ConfigError(

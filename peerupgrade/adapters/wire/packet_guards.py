@@ -33,11 +33,7 @@ class ReplayGuard:
         return len(self._sessions)
 
     def is_first(self, session: bytes, number: int) -> bool:
-        """Return True unless this numbered gossip packet may have been received before.
-
-        The number is then remembered. `session` identifies the sending process, which numbers its
-        packets.
-        """
+        """Remember a packet's number in its session; return False if it may have come before."""
         known = self._sessions.get(session)
         if known is None:
             if len(self._sessions) >= _SESSIONS_MAX:
@@ -93,10 +89,7 @@ class SourceLimits:
         return True
 
     def add_known(self, source: str, now_s: float) -> None:
-        """Give a sender its own rate limit, because one of its packets has proved authentic.
-
-        Unknown senders all share one limit.
-        """
+        """Give a sender its own rate limit, because one of its packets has proved authentic."""
         if source in self._known:
             self._known.move_to_end(source)
             return

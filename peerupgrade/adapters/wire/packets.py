@@ -80,11 +80,7 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def packet_to_bytes(packet: Packet) -> bytes:
-    """Encode a gossip packet as bytes, before any encryption.
-
-    Raises:
-        FrameError: The packet contains invalid text, or a number with more than 64 bits.
-    """
+    """Encode a packet; raise `FrameError` for invalid text or a number of more than 64 bits."""
     layout = _BY_TYPE[type(packet)]
     sender, digest, *body, beats = layout.values(packet)
     if layout.has_record:
@@ -98,11 +94,7 @@ def packet_to_bytes(packet: Packet) -> bytes:
 
 
 def packet_from_bytes(payload: bytes) -> Packet:
-    """Decode a gossip packet, after any encryption has been removed.
-
-    Raises:
-        FrameError: The kind is unknown, or the payload is invalid.
-    """
+    """Decode a gossip packet that is no longer encrypted, or raise `FrameError`."""
     if not payload:
         raise FrameError(FrameFault.TOO_SHORT, "a frame has no payload")
     layout = _BY_KIND.get(payload[0])
@@ -136,10 +128,7 @@ def _check_depth(body: bytes) -> None:
 
 
 def heartbeat_bytes(beat: Heartbeat) -> int:
-    """Return the number of bytes that one node's heartbeat takes up in a gossip packet.
-
-    A heartbeat is the state of one node, such as its versions and whether it is reachable.
-    """
+    """Return the number of bytes that one node's heartbeat takes up in a gossip packet."""
     return len(_encode(_heartbeat_to_array(beat)))
 
 

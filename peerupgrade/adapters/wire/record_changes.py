@@ -47,10 +47,7 @@ class _RolloutChange(Struct, frozen=True, omit_defaults=True):
 
 
 def mark_of(record: ClusterRecord) -> str:
-    """Return a text that identifies this exact version of the cluster's state.
-
-    The store's Lua scripts build the same text, so both sides can tell whether their copies match.
-    """
+    """Identify this exact record as the Lua scripts do, so that both can compare their copies."""
     numbers = f"{record.revision} {record.epoch}"
     return f"{record.generation} {numbers} {record.identity} {record.scheme}"
 
@@ -95,11 +92,7 @@ def _turns_change(before: tuple[Turn, ...], after: tuple[Turn, ...]) -> _Turns:
 
 
 def read_broadcast(text: str, known: ClusterRecord | None) -> Broadcast | None:
-    """Parse a pub/sub message. If it only lists changes, apply them to the cluster state `known`.
-
-    Returns:
-        The message, or None if it is unknown or invalid.
-    """
+    """Parse a pub/sub message, applying mere changes to `known`; None if it is not understood."""
     message = broadcast_from_text(text)
     return with_known(message, known) if isinstance(message, RecordChange) else message
 

@@ -65,10 +65,7 @@ class Ran:
         return " ".join(self.output.split())[-_SHOWN_CHARS_MAX:]
 
     def check(self, where: str) -> None:
-        """Raise `ProgramError`, quoting the output, if the command has failed.
-
-        `where` names the command in the message.
-        """
+        """Raise `ProgramError` with the output if the command, named by `where`, has failed."""
         if self.status != 0:
             printed = and_printed(self.output) or " and printed nothing"
             message = f"{where} {exit_words(self.status, 'failed')}{printed}"
@@ -254,10 +251,7 @@ class StepPrograms:
             await asyncio.sleep(_IDLE_POLL_S)
 
     async def _end_earlier(self) -> None:
-        """End the processes that earlier upgrade steps have left running.
-
-        They could otherwise disturb the next step (rule R34).
-        """
+        """End what earlier steps have left running, because it could disturb the next one (R34)."""
         for marker in () if self._directory is None else tuple(self._directory.iterdir()):
             if marker.name not in self._running:
                 session = bounded.file_text(marker)
@@ -270,10 +264,7 @@ STEP_PROGRAMS = StepPrograms()
 
 @asynccontextmanager
 async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
-    """During the block, keep a command's captured output from filling the disk or the memory.
-
-    Each of `outputs` is checked regularly, and cut down to its end if it has grown too large.
-    """
+    """During the block, cut captured outputs down to their ends, so that they fill no disk."""
 
     async def trim() -> None:
         while True:
@@ -303,11 +294,7 @@ async def _shown(
 
 
 async def _exit_status(where: str, process: Process, answer: CommandOutput | None) -> int:
-    """Return a command's exit status once it ends; raise `ProgramError` if it prints too much.
-
-    `answer` is the captured output whose size is limited, or None for no limit. `where` names the
-    command in the error message.
-    """
+    """Return a command's exit status; raise `ProgramError` if a given `answer` grows too large."""
     if answer is None:
         return await process.wait()
     while True:
@@ -360,10 +347,7 @@ async def _until_end(
 
 @asynccontextmanager
 async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
-    """During the block, copy the output of a running command to the log, line by line.
-
-    The lines are labelled with `source`, the name of the setting that contains the command.
-    """
+    """During the block, copy a command's output to the log, labelled with its setting's name."""
     lines = Lines(source)
 
     async def copy_new() -> None:

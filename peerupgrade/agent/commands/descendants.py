@@ -44,9 +44,7 @@ _REAP_S = 5.0
 class Descendants:
     """Finds and ends a program together with all processes that it has started.
 
-    Args:
-        name: A name for this run of the program that is unique on the machine. With the same name,
-            a later agent finds the same processes.
+    `name` is unique on the machine for this run. With it, a later agent finds the same processes.
     """
 
     def __init__(self, name: str) -> None:
@@ -115,15 +113,9 @@ class Descendants:
         session: int | None = None,
         stop_signal: int = signal.SIGTERM,
     ) -> None:
-        """Stop the program and its descendants, and kill those that remain after `grace_s`.
+        """Signal the processes, and kill them after `grace_s`, or raise `StillRunningError`.
 
-        Args:
-            grace_s: The grace period. With 0, only SIGKILL is sent.
-            session: If given, only the processes of the session with this id are ended.
-            stop_signal: The signal that asks the processes to stop.
-
-        Raises:
-            StillRunningError: Some processes cannot be ended.
+        Without a grace period, only SIGKILL is sent. A `session` limits this to its processes.
         """
         if grace_s:
             await self._ask_to_stop(session, stop_signal, grace_s)
@@ -165,10 +157,7 @@ class Descendants:
         _each(self._alive(), psutil.Process.kill)
 
     async def gone(self, session: int) -> None:
-        """Wait until the program's processes in a Unix session have ended.
-
-        That leaves out daemons, which start a session of their own.
-        """
+        """Wait until the processes in a Unix session have ended, which leaves out daemons."""
         await self._wait(session, inf, lambda _process: None)
 
     async def _wait(

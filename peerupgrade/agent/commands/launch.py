@@ -30,10 +30,7 @@ _NODE: dict[str, str] = {}  # variables that name the node of this process
 
 
 def name_node(name: str, cluster: str) -> None:
-    """Pass the names of the node and its cluster to all programs that start from now on.
-
-    They get the environment variables `PEERUPGRADE_NAME` and `PEERUPGRADE_CLUSTER`.
-    """
+    """Give `PEERUPGRADE_NAME` and `PEERUPGRADE_CLUSTER` to all programs that start from now on."""
     _NODE.update(PEERUPGRADE_NAME=name, PEERUPGRADE_CLUSTER=cluster)
 
 

@@ -70,13 +70,9 @@ def brought_by(steps: Container[str]) -> frozenset[str]:
 def missing_programs(
     settings: AgentSettings, brought: Container[str], version: str
 ) -> Iterator[ConfigError]:
-    """Yield an error for each command in the settings that cannot be run.
+    """Yield an error for each command that cannot be run, except those of `brought_by`.
 
-    Args:
-        settings: The settings that contain the commands.
-        brought: The names of commands whose programs may be missing, because an upgrade may still
-            install them.
-        version: The version that replaces `{version}` in the command `run`.
+    `version` replaces `{version}` in the command `run`.
     """
     for where, command in settings.commands():
         argv = split_command(where, command)
@@ -114,10 +110,7 @@ def find_program(name: str) -> str | None:
 
 
 def find_lack(argv: Sequence[str]) -> Lack | None:
-    """Return the problem that would keep a command from starting, or None if none is visible.
-
-    The command is not run; only its program, interpreter and script are inspected.
-    """
+    """Inspect a command's program, interpreter and script; return what is lacking, or None."""
     program = find_program(argv[0])
     if program is None:
         if Path(located(argv[0])).is_file():
@@ -139,10 +132,7 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
 
 
 def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
-    """Return a problem if a launcher such as npm would not pass listening sockets to the server.
-
-    These are the sockets that the agent opens for the setting `run_listen`.
-    """
+    """Return a problem if a launcher such as npm would not pass on the sockets of `run_listen`."""
     for invocation in calls(argv):
         if invocation.is_last and (name := Path(invocation.argv[0]).name) in ("npm", "npx"):
             what = f"the sockets of run_listen, which {name} does not pass on"
@@ -151,10 +141,7 @@ def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
 
 
 def _quote(argv: Sequence[str]) -> str:
-    """Return a hint to put the program's path in quotes, if spaces in it have split the command.
-
-    Otherwise the result is "".
-    """
+    """Return a hint to quote the program's path if its spaces have split the command, or ""."""
     for end in range(2, len(argv) + 1):
         path = " ".join(argv[:end])
         if Path(located(path)).is_file():

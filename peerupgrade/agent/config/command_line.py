@@ -27,13 +27,7 @@ def command_label(setting: str, command: str) -> str:
 
 
 def split_command(where: str, command: str) -> list[str]:
-    """Split a command into its arguments as a shell would.
-
-    `where` names the command in error messages.
-
-    Raises:
-        ConfigError: The command is empty, cannot be split, or needs a shell.
-    """
+    """Split a command as a shell would; raise `ConfigError` if it is invalid or needs one."""
     problem = _NEEDS_SHELL.search(_QUOTED.sub("''", command))
     if problem is not None:
         raise ConfigError(
@@ -56,17 +50,10 @@ def split_command(where: str, command: str) -> list[str]:
 
 
 def check_placeholders(where: str, command: str, *known: str, others: bool = False) -> None:
-    """Check that a command contains no unknown placeholder, such as a misspelled `{version}`.
+    """Raise `ConfigError`, with the closest match, if a placeholder is not `known`.
 
-    Args:
-        where: How the error message names the command.
-        command: The command line to check.
-        known: The names of the allowed placeholders.
-        others: Whether the command may have braces of its own, as in `awk '{print}'`. Then only
-            names that resemble a known one are refused.
-
-    Raises:
-        ConfigError: A placeholder is unknown. The hint suggests the closest match.
+    With `others`, the command may have braces of its own, as in `awk '{print}'`. Then only names
+    that resemble a known one are refused.
     """
     for name in _PLACEHOLDER.findall(command):
         if name not in known:

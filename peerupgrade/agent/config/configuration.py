@@ -90,23 +90,14 @@ class Configuration:
         return (value or 0.0) if isinstance(value, float) else value  # never a negative zero
 
     def settings_with(self, installed: str) -> Settings:
-        """Build the settings of the node, with the given installed version.
-
-        Raises:
-            ConfigError: A setting is missing or invalid.
-        """
+        """Build the node's settings with this installed version, or raise `ConfigError`."""
         check_none_missing(self._missing_name())
         return Settings(**{**self.node, "installed": installed})
 
     def check_complete(self, *, steps_read_version: bool) -> None:
-        """Check that no setting is missing.
+        """Raise a `ConfigError` that names all missing settings, and the first invalid one.
 
-        `steps_read_version` says whether built-in upgrade steps, such as those for pip, can read
-        the installed version. If so, no setting needs to provide that version.
-
-        Raises:
-            ConfigError: A setting is missing or invalid. The error names all missing settings, and
-                the first invalid one.
+        With `steps_read_version`, built-in steps such as pip's provide the installed version.
         """
         if self.value("standalone"):
             raise ConfigError(
@@ -145,15 +136,9 @@ def unknown_version() -> ConfigError:
 
 
 def read_configuration(options: Mapping[str, Any], file: str | None) -> Configuration:
-    """Read and merge the settings from the TOML file, the environment and the command line.
+    """Merge the TOML file, the environment and the command's `options`, or raise `ConfigError`.
 
-    Args:
-        options: The settings given on the command line, by name.
-        file: The path of the TOML file. The default is `PEERUPGRADE_CONFIG`, or else
-            `peerupgrade.toml` if that exists.
-
-    Raises:
-        ConfigError: A source cannot be read, or has an unknown setting or an invalid value.
+    The default `file` is `PEERUPGRADE_CONFIG`, or else `peerupgrade.toml` if that exists.
     """
     chosen = _from_file_and_environment(file)
     _turn_off(chosen, [name for name, value in options.items() if _is_turned_off(name, value)])
@@ -173,13 +158,7 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
 
 
 def read_store_settings(file: str | None = None) -> dict[str, Any]:
-    """Return the given settings that say how to use the store, for a command without a node.
-
-    The sources are those of `read_configuration`. Files that other settings name are not read.
-
-    Raises:
-        ConfigError: A source cannot be read, or has an unknown setting or an invalid value.
-    """
+    """Like `read_configuration`, but only for the store's settings and the files they name."""
     chosen = _from_file_and_environment(file)
     _read_secret(chosen, "store")
     return {name: chosen[name] for name in _OF_THE_STORE if name in chosen}
@@ -209,18 +188,12 @@ def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
 
 
 def _is_empty(name: str, option: Any) -> bool:
-    """Check whether a command-line option is empty, so that it counts as not given.
-
-    For a setting whose empty value has a meaning of its own, the result is always False.
-    """
+    """True if an option counts as not given, because it is empty and that has no meaning."""
     return not DECLARED[name].is_given("".join(option) if isinstance(option, tuple) else option)
 
 
 def _is_turned_off(name: str, option: Any) -> bool:
-    """True if an empty command-line option turns off a setting from the file or environment.
-
-    Only a setting whose default is empty can be turned off.
-    """
+    """True if an empty option turns off a setting, whose default must be empty for that."""
     return _is_empty(name, option) and DECLARED[name].default in ("", (), {})
 
 
@@ -279,11 +252,7 @@ def _from_file(file: str | None) -> dict[str, Any]:
 
 
 def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
-    """Convert the TOML tables `[steps.NAME]` to words of the form `NAME.OPTION=VALUE`.
-
-    The result is the form that the setting `steps` has on the command line. `where` names the
-    source of the tables in error messages.
-    """
+    """Convert the tables `[steps.NAME]` to the command line's form, `NAME.OPTION=VALUE`."""
     words = []
     for name, options in tables.items():
         if not isinstance(options, dict):
@@ -320,10 +289,7 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _has_items(name: str) -> bool:
-    """Return whether a setting is a list whose items are separated by commas.
-
-    A comma within a command separates nothing.
-    """
+    """True if a setting is a list whose items are separated by commas, unlike a command."""
     return get_origin(DECLARED[name].plain) in (tuple, Mapping) and not name.endswith("_commands")
 
 

@@ -26,25 +26,14 @@ _RESTART = frozenset(("name", "cluster", "state_dir", "run", "run_listen"))
 
 
 class Reload:
-    """Tracks the settings in force, to find out which have changed when they are read again.
-
-    Args:
-        configuration: The settings with which the agent was started.
-        read: Reads the settings from all sources again.
-    """
+    """Tracks the settings in force, to find out which have changed when they are `read` again."""
 
     def __init__(self, configuration: Configuration, read: Callable[[], Configuration]) -> None:
         self._in_force = _values(configuration)
         self._read = read
 
     def changes(self) -> tuple[Configuration, frozenset[str]]:
-        """Read the settings again; return them, and the names of those that have changed.
-
-        A setting has changed if it differs from the value that the running agent uses.
-
-        Raises:
-            ConfigError: The settings cannot be read.
-        """
+        """Read the settings, or raise `ConfigError`; also name those that are not in force."""
         configuration = self._read()
         now = _values(configuration)
         changed = {name for name in now if now[name] != self._in_force[name]}
@@ -53,11 +42,7 @@ class Reload:
         return configuration, frozenset(changed)
 
     def read_store(self) -> str:
-        """Read the settings again, and return the URL of the store.
-
-        Raises:
-            ConfigError: The settings cannot be read.
-        """
+        """Read the settings again, and return the URL of the store or raise `ConfigError`."""
         return str(self._read().node.get("store", ""))
 
     def applied(self, configuration: Configuration) -> None:
@@ -88,10 +73,7 @@ def describe(changed: frozenset[str]) -> Iterator[str]:
 
 
 def _values(configuration: Configuration) -> dict[str, Any]:
-    """Return the values of all settings by name, for finding out which have changed.
-
-    The value of `tokens` includes the content of that file, so that an edit counts as a change.
-    """
+    """Return the settings by name, with the content of `tokens`, so that an edit is a change."""
     values = {name: configuration.value(name) for name in DECLARED}
     with suppress(OSError):  # reported when it is used
         values["tokens"] = values["tokens"] and (

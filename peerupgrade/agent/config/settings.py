@@ -388,11 +388,7 @@ class AgentSettings:
     ] = 600.0
 
     def __post_init__(self) -> None:
-        """Check all settings.
-
-        Raises:
-            ConfigError: A value is invalid. The error names the setting and the allowed values.
-        """
+        """Raise a `ConfigError` that names the allowed values if a setting is invalid."""
         check_all(self, DECLARED)
         if self.run_listen and not self.run:
             raise ConfigError(

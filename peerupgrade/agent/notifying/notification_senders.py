@@ -32,12 +32,9 @@ _DISCORD_HOSTS = (".discord.com", ".discordapp.com")
 
 
 def notifying(settings: AgentSettings, cluster: str) -> tuple[Notifying, ...]:
-    """Build a receiver of notifications for `notify_command` and for `notify_url`, if set.
+    """Build a receiver each for `notify_command` and `notify_url`, so neither delays the other.
 
-    The receivers are independent, so a failing one does not delay the other.
-
-    Raises:
-        ConfigError: `notify_events` names an unknown event.
+    An unknown event in `notify_events` raises `ConfigError`.
     """
     keep_secret(settings.notify_url, settings.notify_key, settings.notify_proxy)
     events = settings.notify_events or USUAL_EVENTS

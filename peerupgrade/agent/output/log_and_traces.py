@@ -71,12 +71,9 @@ class Stderr:
         self._dropped_bytes = 0
 
     def write(self, data: bytes, patience_s: float) -> None:
-        """Write to stderr, and drop whatever its reader does not accept in time.
+        """Write to stderr, and drop whatever its reader does not accept within `patience_s`.
 
-        Args:
-            data: The encoded text, normally whole lines.
-            patience_s: How long to wait for the reader. While output is being dropped, there is no
-                wait at all.
+        While output is being dropped, there is no wait at all.
         """
         for start in range(0, len(data), PIPE_BUF):
             _has_room(0.0 if self._dropped_bytes else patience_s)
@@ -115,10 +112,7 @@ def _wants_traces() -> bool:
 
 
 def _transport() -> str:
-    """Return the protocol for traces, `grpc` or `http`, as set by OpenTelemetry's variables.
-
-    The result is used to build the name of the exporter's Python package.
-    """
+    """Return the protocol for traces, `grpc` or `http`, as set by OpenTelemetry's variables."""
     protocol = next(filter(None, map(os.environ.get, _PROTOCOLS)), "http/protobuf").strip().lower()
     if protocol not in ("grpc", "http/protobuf"):
         log.warning("traces are sent as http/protobuf: Python has no exporter for %s", protocol)

@@ -37,10 +37,7 @@ class OutputLog:
         self._path: Path | None = None
 
     def keep_in(self, directory: Path) -> None:
-        """Save the log in a file in `directory` from now on, and load the lines already there.
-
-        Those lines are the output that earlier agents have saved. The directory must exist.
-        """
+        """Keep the log in an existing directory from now on, and load what earlier agents saved."""
         with self._lock:
             self._path = directory / _FILE
             for path in (_earlier(self._path), self._path):
@@ -68,10 +65,7 @@ class OutputLog:
                     _append(self._path, lines)
 
     def newer(self, than: int, count: int) -> tuple[OutputLine, ...]:
-        """Return up to `count` log lines whose id is greater than `than`, oldest first.
-
-        If `than` is 0, return the last `count` lines.
-        """
+        """Return up to `count` lines after the id `than`, oldest first; with 0, the last ones."""
         with self._lock:
             lines = list(self._lines)
         if not than:
@@ -94,11 +88,7 @@ def _earlier(path: Path) -> Path:
 
 
 def _line_of(text: str) -> OutputLine:
-    """Parse a line of the saved output log.
-
-    Raises:
-        ValueError: The line is malformed.
-    """
+    """Parse a line of the saved output log, or raise `ValueError`."""
     at, source, line = text.split(" ", 2)
     since = datetime.fromisoformat(at) - datetime(1970, 1, 1, tzinfo=UTC)
     return OutputLine(round(since.total_seconds() * 1e6), source, line)

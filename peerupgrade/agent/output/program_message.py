@@ -53,18 +53,11 @@ def _beside_frames(lines: list[str], last_frame: int) -> list[str]:
 
 
 def _is_message(line: str) -> bool:
-    """Return True if a line of a program's output could be part of an error message.
-
-    Stack frames, indented lines and the boilerplate that a runtime prints around a stack trace do
-    not count.
-    """
+    """True unless a line is a stack frame, indented, or boilerplate around a stack trace."""
     return not (line[0].isspace() or _FRAME.fullmatch(line) or _AROUND_FRAMES.fullmatch(line))
 
 
 def and_printed(output: str) -> str:
-    """Return ` and printed "MESSAGE"` for a failed program's output, or "" if there is none.
-
-    The phrase continues a sentence such as "it exited with status 1".
-    """
+    """Return ` and printed "MESSAGE"` for a failed program's output, or "" if there is none."""
     message = program_message(output)
     return f' and printed "{message}"' if message else ""

@@ -17,10 +17,7 @@ _PATIENCE_S = 5.0  # for a slow reader of stderr
 
 
 class Lines:
-    """Splits a stream of output into lines, and adds them to the agent's output log.
-
-    `source` is `program`, or the name of the setting whose command prints the output.
-    """
+    """Splits a stream of output into lines, and adds them to the agent's output log."""
 
     def __init__(self, source: str) -> None:
         self._source = source

@@ -23,11 +23,7 @@ _NODE = "{node}"
 
 
 def upgrade_checks(settings: AgentSettings) -> Iterator[tuple[Check, Measure]]:
-    """Yield each `[[checks]]` table of the settings as a check and its measuring function.
-
-    Raises:
-        ConfigError: The fields of a table contradict each other.
-    """
+    """Yield each of `[[checks]]` with its measuring function, or raise `ConfigError`."""
     for table in settings.checks:
         sources = [text for text in (table.query, table.url, table.command) if text]
         if len(sources) != 1:

@@ -55,12 +55,9 @@ _DIRECT = Route()
 
 
 def health_checks(settings: AgentSettings) -> list[HealthCheck]:
-    """Return a health check for each of `health_url`, `health_address` and `health_command`.
+    """Return a check for each of `health_url`, `health_address` and `health_command` that is set.
 
-    Settings that are empty get no check. A check raises an error if the program is unhealthy.
-
-    Raises:
-        ConfigError: `health_address` is invalid.
+    A check raises an error if the program is unhealthy. An invalid address raises `ConfigError`.
     """
     checks: list[HealthCheck] = []
     if settings.health_url:
@@ -131,22 +128,16 @@ def probing(settings: AgentSettings) -> Probing:
 
 
 def port_of(url: str) -> int | None:
-    """Return the port that a request for a URL connects to.
-
-    Return None if the URL has no port, and its scheme is neither `http` nor `https`.
-    """
+    """Return a URL's port; None if it names none, and is neither `http` nor `https`."""
     split_url = urlsplit(url)
     return split_url.port or _PORTS.get(split_url.scheme)
 
 
 async def check_url(url: str, *, timeout_s: float | None = None, route: Route = _DIRECT) -> None:
-    """Check that a URL answers with a status from 200 to 399.
+    """Raise `UnavailableError` unless a URL answers in time with a status from 200 to 399.
 
     The body is not read, because it may be endless. `route` can send the request to another socket
     than the URL names.
-
-    Raises:
-        UnavailableError: There was no answer in time, or an error status.
     """
     async with _answer_of(url, timeout_s=timeout_s, route=route) as answer:
         if answer.status not in _HEALTHY:
@@ -231,15 +222,7 @@ async def _version_at(url: str) -> str:
 async def version_by(
     setting: str, command: str, timeout_s: float, variables: Mapping[str, str] | None = None
 ) -> str:
-    """Run a command, and return the version that it prints.
-
-    `setting` is the name of the command's setting, for error messages.
-
-    Raises:
-        ProgramError: The command cannot be started, failed, or printed nothing.
-        TimeLimitError: The command timed out.
-        ConfigError: Its output is not a version.
-    """
+    """Run a command with `ask_program`; return the version it prints, or raise `ConfigError`."""
     text = await ask_program(
         setting, command, timeout_s=timeout_s, variables=variables, answer="the version"
     )
@@ -247,10 +230,7 @@ async def version_by(
 
 
 def _version_in(text: str, where: str) -> str:
-    """Read a version from plain text or from a JSON object with the key `version`.
-
-    If the text has no version, raise a `ConfigError` that names `where` as the text's source.
-    """
+    """Read a version from plain text or the JSON key `version`, or raise `ConfigError`."""
     version: object = plain(text)
     with suppress(msgspec.DecodeError, RecursionError):
         decoded = msgspec.json.decode(text)

@@ -16,13 +16,9 @@ _COMMAND_TIMEOUT_S = 10.0
 
 
 async def read_installed(configuration: Configuration, by_steps: ReadVersion | None) -> str:
-    """Return the installed version, from a command, a package or the settings themselves.
+    """Return the installed version, or raise `ConfigError`.
 
-    If the configuration has none of these, the function `by_steps` is called. It comes from
-    built-in upgrade steps, such as those for pip.
-
-    Raises:
-        ConfigError: The version cannot be read.
+    It comes from a command, a package, the settings themselves, or else from the built-in steps.
     """
     agent, given = configuration.agent, configuration.node.get("installed", "")
     if agent.installed_command:

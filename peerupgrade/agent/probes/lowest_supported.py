@@ -21,11 +21,7 @@ _TIMEOUT_S = 10.0
 
 
 async def lowest_supported_by(command: str, version: str) -> str:
-    """Run `lowest_supported_command`, and return the lowest version that a release supports.
-
-    Raises:
-        ConfigError: The command failed, or did not print a version.
-    """
+    """Return the version that `lowest_supported_command` prints, or raise `ConfigError`."""
     return await version_by(
         "lowest_supported_command",
         command.replace("{version}", version),

@@ -57,11 +57,7 @@ def _command_for_new_release(settings: AgentSettings) -> str:
 class TakeoverProbes:
     """Probes a new release that runs beside the serving one and has no clients yet.
 
-    Args:
-        settings: The settings that define the health probes.
-        sockets: The listening sockets of the new release.
-        why_unused: Returns a message that explains why the release might not be accepting
-            connections at an address.
+    `why_unused` explains why the release might not be accepting connections at an address.
     """
 
     def __init__(
@@ -76,12 +72,9 @@ class TakeoverProbes:
         self._failure = "it has just been started"
 
     async def until_passed(self, report_wait: Callable[[str], None]) -> None:
-        """Wait until the new release accepts connections and passes its health probes.
+        """Wait up to `step_timeout_s` until the release is healthy, or raise `UnavailableError`.
 
         `report_wait` gets an explanation while the release ignores one of its sockets.
-
-        Raises:
-            UnavailableError: The release is not healthy within `step_timeout_s`.
         """
         settings = self._settings
         try:

@@ -178,14 +178,7 @@ async def _parts(reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
 
 
 def exec_next_agent(handover: Handover, variables: Mapping[str, str]) -> NoReturn:
-    """Replace this process by a new agent, which runs the installed release of peerupgrade.
-
-    `handover` is the state that the new agent inherits, such as the running program. `variables`
-    are added to its environment.
-
-    Raises:
-        ProgramError: The new agent cannot be executed.
-    """
+    """Replace this process by an agent of the installed peerupgrade, or raise `ProgramError`."""
     command = _command()
     environment = {**os.environ, **variables, _VARIABLE: msgspec.json.encode(handover).decode()}
     handover.set_inheritable(inheritable=True)
@@ -331,10 +324,7 @@ def write_left_running(record: Path, pid: int, command: str, versions: tuple[str
 
 
 def read_left_running(record: Path) -> LeftRunning | None:
-    """Return the program that an earlier agent described in a file, or None if it has ended.
-
-    `record` is the path of that file. The result is also None if the file is missing or invalid.
-    """
+    """Return the program that the file `record` describes; None if either is gone or invalid."""
     with suppress(OSError, msgspec.DecodeError, psutil.NoSuchProcess):
         left = msgspec.json.decode(bounded.file_bytes(record), type=LeftRunning)
         process = psutil.Process(left.pid)

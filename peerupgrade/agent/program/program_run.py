@@ -82,14 +82,9 @@ class ProgramRun:
         return how
 
     async def end(self, stop_signal: int, stop_s: float) -> str:
-        """Stop the program, then its descendants, and return a phrase that says how it ended.
+        """Stop the program and then its descendants, killing them after `stop_s`; say how it ended.
 
-        Args:
-            stop_signal: The signal that asks the processes to finish.
-            stop_s: The time after which all of them are killed.
-
-        Raises:
-            UnstoppableError: The program belongs to another user, and keeps running.
+        If it belongs to another user, it keeps running, and this raises `UnstoppableError`.
         """
         loop, pid = asyncio.get_running_loop(), self.process.pid
         deadline_s = loop.time() + stop_s
@@ -119,10 +114,7 @@ class ProgramRun:
         return f"{fact}; it must use the sockets of run_listen, as file descriptors from 3 on"
 
     async def warn_if_unused(self, settings: AgentSettings) -> None:
-        """Warn if the program accepts no connections on a listening socket that the agent gave it.
-
-        Clients that connect to such a socket would hang.
-        """
+        """Warn if the program ignores a socket that the agent gave it, where clients would hang."""
         assert self.sockets is not None
         await asyncio.sleep(settings.healthy_after_s)
         for address in self.sockets.descriptors:
@@ -133,15 +125,9 @@ class ProgramRun:
     async def until_healthy(
         self, settings: AgentSettings, earlier: str, report_wait: Callable[[str], None]
     ) -> None:
-        """Wait until a newly started release passes its health probes, before it gets clients.
+        """Wait until a new release is healthy; raise `ProgramError` if it exits or is late.
 
-        Args:
-            settings: The settings that define the health probes.
-            earlier: The version of the old release, which serves meanwhile, for the error message.
-            report_wait: Shows operators what the upgrade is waiting for.
-
-        Raises:
-            ProgramError: The new release has exited, or is not healthy in time.
+        `earlier` is the version that serves meanwhile. `report_wait` shows the wait to operators.
         """
         assert self.sockets is not None
         probes = TakeoverProbes(settings, self.sockets, self.why_unused)

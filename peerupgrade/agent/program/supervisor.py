@@ -126,10 +126,7 @@ class Supervisor:
     # --- life -------------------------------------------------------------------------------------
 
     def start(self, node: AgentNode, url: str) -> None:
-        """Start supervising the program of a node that has been started.
-
-        `url` is the address of the node's HTTP interface, or "" if it has none.
-        """
+        """Supervise the program of a started node, whose HTTP interface is at `url`, if any."""
         self._node, self._url = node, url
         if node.acting is not None:
             try:
@@ -151,11 +148,7 @@ class Supervisor:
         await self.succession.until_alone()
 
     def hand_over(self, until_s: float) -> RunningProgram | None:
-        """Describe the running program for the agent that replaces this one; None if none runs.
-
-        `until_s` is the time at which the node's membership expires unless it is renewed, or 0 if
-        it never expires.
-        """
+        """Describe the running program, if any, for the next agent, with the lease's end or 0."""
         run = self._run
         if run is None:
             return None
@@ -228,24 +221,16 @@ class Supervisor:
     # --- installed version ------------------------------------------------------------------------
 
     async def read_installed(self) -> tuple[str, str]:
-        """Return the installed and the lowest supported version.
+        """Return the installed and the lowest supported version, or raise `PeerUpgradeError`.
 
-        While the program runs, these are the versions of the running release, even if another one
-        has been installed since.
-
-        Raises:
-            PeerUpgradeError: The versions cannot be read.
+        While the program runs, these are its own, even if another release was installed since.
         """
         return self._versions or await self._read()
 
     async def reload(self) -> tuple[str, str]:
-        """Read the installed version again, and restart the program if it has changed.
+        """Return the versions as they are installed now, and restart the program if they are new.
 
-        Returns:
-            The installed and the lowest supported version.
-
-        Raises:
-            PeerUpgradeError: The versions cannot be read. Nothing has changed.
+        If they cannot be read, this raises `PeerUpgradeError` and changes nothing.
         """
         versions = await self._read()
         if versions == self._versions:
@@ -386,10 +371,7 @@ class Supervisor:
         return listens and self._told == self._node.acting and is_kept
 
     def _keeps_sockets(self) -> bool:
-        """True if the agent keeps the program's listening sockets open while the program is down.
-
-        Clients then wait for the program to start, instead of being refused.
-        """
+        """True if the sockets stay open while the program is down, so that clients wait for it."""
         if self._over or not self._settings.run_listen:
             return False
         return bool(self._stops_wanted) or self._may_run() or self._node.status().keeps_program
@@ -399,13 +381,9 @@ class Supervisor:
         return self._run is None and not self._is_starting
 
     async def _until_gone(self) -> None:
-        """Wait until the program has stopped.
+        """Wait until the supervising task has stopped the program, or raise `UnstoppableError`.
 
-        This sends no signal itself. The supervising task stops the program, provided that the
-        caller has first marked it as no longer allowed to run.
-
-        Raises:
-            UnstoppableError: The program cannot be stopped, and keeps running.
+        The caller must first mark the program as no longer allowed to run.
         """
         self._unstoppable = None
         self._check()
@@ -539,10 +517,7 @@ class Supervisor:
         return None
 
     async def _exited(self, run: ProgramRun) -> None:
-        """Clean up after the program exited by itself, and report that as a crash.
-
-        The exit is not a crash if an upgrade had already taken the node out of service.
-        """
+        """Clean up after the program's exit, which is a crash unless the node is out of service."""
         how = await run.clean_up(self._starter.stop_signal, self._settings.run_stop_s)
         if self._node.is_drained:  # draining may make a program exit
             self._stopped_with(how)

@@ -32,17 +32,7 @@ ReadVersion: TypeAlias = Callable[[], Awaitable[str] | str]
 
 
 def load_steps(words: Sequence[str]) -> Loaded:
-    """Load the built-in or third-party upgrade steps that the setting `steps` names.
-
-    Args:
-        words: The items of the setting, each `NAME` or `NAME.OPTION=VALUE`.
-
-    Returns:
-        The objects that carry out the steps, such as that for pip, by name.
-
-    Raises:
-        ConfigError: A name is unknown, or its options cannot be used.
-    """
+    """Load the steps in words like `NAME` or `NAME.OPTION=VALUE`, or raise `ConfigError`."""
     options: dict[str, dict[str, str]] = {}
     for word in words:
         key, equals, value = word.partition("=")
@@ -73,11 +63,7 @@ def _load(name: str, options: Mapping[str, str]) -> object:
 def check_options(
     name: str, options: Mapping[str, str], needed: Sequence[str], others: Sequence[str] = ()
 ) -> None:
-    """Check the options given to the built-in steps `name`, such as pip.
-
-    Raises:
-        ConfigError: An option in `needed` is missing, or one is in neither `needed` nor `others`.
-    """
+    """Raise `ConfigError` if the steps `name` lack a `needed` option, or have an unknown one."""
     for option in options:
         if option not in (*needed, *others):
             known = ", ".join((*needed, *others))
@@ -90,19 +76,9 @@ def check_options(
 
 
 def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> TurnSteps:
-    """Merge built-in upgrade steps with those given as commands, which take precedence.
+    """Merge the result of `load_steps` with that of `step_commands`, which takes precedence.
 
-    Args:
-        loaded: The built-in steps, as returned by `load_steps`.
-        commands: The steps that have a command in the settings.
-        timeout_s: The time limit of each built-in step.
-
-    Returns:
-        For each step's name, the function that runs it, and the function (or None) that checks
-        whether it was completed after an interruption.
-
-    Raises:
-        ConfigError: Two of the loaded objects provide the same step.
+    Each built-in step gets `timeout_s`. If two provide the same step, this raises `ConfigError`.
     """
     merged: TurnSteps = {}
     if preparing := [name for name, steps in loaded.items() if _has(steps, PREPARE)]:
@@ -123,10 +99,7 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
 
 
 def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
-    """Combine several prepare steps of an upgrade into one step that runs them in order.
-
-    The combined step returns their status messages, joined by semicolons.
-    """
+    """Combine prepare steps into one that runs them in order, and joins their messages."""
 
     async def run(context: TurnContext) -> str:
         notes = [await call_step(step, context) for step in steps]
@@ -136,13 +109,7 @@ def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
 
 
 def version_reader(loaded: Loaded) -> ReadVersion | None:
-    """Return the function with which the loaded upgrade steps read the installed version.
-
-    Return None if none of them provides such a function.
-
-    Raises:
-        ConfigError: More than one of the loaded objects can read the version.
-    """
+    """Return the steps' reader of the installed version, if any; two raise `ConfigError`."""
     name = _name_with(loaded, "installed", "installed_command")
     return None if name is None else getattr(loaded[name], "installed")  # noqa: B009
 

@@ -41,19 +41,11 @@ class EnvironmentCopy:
         return since is None or (left.exists() and bounded.file_text(left) == since)
 
     def installed(self, packages: str) -> None:
-        """Save the list of packages that the virtual environment has after an installation.
-
-        If the list differs later, the backup is not restored, because that would undo other
-        changes.
-        """
+        """Save the list of packages after an installation, which `has` compares later."""
         (self._copy / "left").write_text(packages, encoding="utf-8")
 
     def take(self, package: str) -> None:
-        """Back up the environment before `package`, given as `NAME==VERSION`, is replaced.
-
-        Raises:
-            DiskError: The environment cannot be copied.
-        """
+        """Back up the environment before `NAME==VERSION` is replaced, or raise `DiskError`."""
         partial = self._venv / f"{_OWN}before.new"
         try:
             for old in (partial, self._copy):

@@ -192,13 +192,7 @@ class Kubernetes:
         await asyncio.Event().wait()
 
     async def verify(self, context: TurnContext) -> str:
-        """Wait until all containers of the pod are ready, and return a message for operators.
-
-        The agent itself is a sidecar, and does not count.
-
-        Raises:
-            ProgramError: A container cannot start.
-        """
+        """Wait until the pod's other containers are ready; raise `ProgramError` if one fails."""
         pulls, fewest = 0, None
         while True:
             pod = await self._pod(context)
@@ -223,10 +217,7 @@ class Kubernetes:
             await asyncio.sleep(_POLL_S)
 
     async def is_done(self, context: TurnContext) -> bool:
-        """After an interruption of an upgrade step, return True if the pod was already replaced.
-
-        If the result is False, the agent runs the step again.
-        """
+        """After an interruption of an upgrade step, return True if the pod was already replaced."""
         if context.step == "drain" and TurnKind.of(context.task) is TurnKind.INSTALL:
             return _keeps_version(await self._pod(context), context.version)
         if context.step not in ("install", "restart"):
@@ -356,10 +347,7 @@ class Kubernetes:
                 await asyncio.sleep(_POLL_S)
 
     def _check_passes(self, code: int, reason: str) -> None:
-        """Raise an error for a failed Kubernetes request, unless the failure is temporary.
-
-        `code` is the HTTP status of the answer, and `reason` is the API server's explanation.
-        """
+        """Raise an error for the HTTP status of a failed request, unless it is temporary."""
         if _CHANGED in reason:
             return
         if code in _GONE:
@@ -411,10 +399,7 @@ def _is_same(label: str, version: str) -> bool:
 
 
 def _keeps_version(pod: Pod, version: str) -> bool:
-    """True if the pod is labelled with this version, and is not being deleted.
-
-    The label is `app.kubernetes.io/version`.
-    """
+    """True if the pod has this `app.kubernetes.io/version`, and is not being deleted."""
     metadata = _metadata(pod)
     label = (metadata.labels or {}).get(_VERSION, "")
     return _is_same(label, version) and not metadata.deletionTimestamp
@@ -434,10 +419,7 @@ def _waits_because(container: ContainerStatus) -> str:
 
 
 def _reason(status: Status) -> str:
-    """Return the reasons that the Kubernetes API server gives for a failed request.
-
-    For a refused eviction, for example, they include the numbers of the pod's disruption budget.
-    """
+    """Return the API server's reasons for a failure, such as a disruption budget's numbers."""
     causes = (status.details.causes if status.details is not None else None) or []
     return "; ".join(cause.message for cause in causes if cause.message) or status.message or ""
 

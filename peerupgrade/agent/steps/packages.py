@@ -17,14 +17,9 @@ _PYTHON = re.compile(r"^(?:python|version(?:_info)? *= *)(\d+\.\d+)", re.MULTILI
 
 
 def package_version(package: str, path: Sequence[str] | None = None) -> str | None:
-    """Return the installed version of a package; None if it is not installed.
+    """Return the version of a package, such as `patroni[etcd3]`, in `path` or `sys.path`; or None.
 
-    Args:
-        package: The name of the package, which may have extras, as in `patroni[etcd3]`.
-        path: The directories to search. The default is `sys.path`.
-
-    Raises:
-        ConfigError: Several versions are installed, and it is unclear which one is current.
+    If it is unclear which of several versions is current, this raises `ConfigError`.
     """
     name, _, _ = package.partition("[")
     packages = list(installed_packages(path, name.strip()))
@@ -43,14 +38,10 @@ def package_version(package: str, path: Sequence[str] | None = None) -> str | No
 def installed_packages(
     path: Sequence[str] | None = None, name: str | None = None
 ) -> Iterator[Distribution]:
-    """Yield the installed Python packages.
+    """Yield all packages, or the one with `name`, from the first directory that has each.
 
-    Entries without a version, which an interrupted pip can leave behind, are skipped.
-
-    Args:
-        path: The directories to search, by default `sys.path`. For each package, the first
-            directory that has it counts.
-        name: If given, only this package is yielded.
+    The default `path` is `sys.path`. Entries without a version, which an interrupted pip can leave
+    behind, are skipped.
     """
     invalidate_caches()  # a package may just have been installed
     seen = dict[str, Path]()

@@ -41,12 +41,7 @@ _END_OF_BUILD = "[end of output]"
 class Pip:
     """Upgrade steps that install a Python package into a virtual environment with pip.
 
-    Args:
-        options: `package` is the name of the package, and `venv` the directory of the virtual
-            environment.
-
-    Raises:
-        ConfigError: An option is unknown or missing.
+    The options are `package` and the directory `venv`. Wrong ones raise `ConfigError`.
     """
 
     def __init__(self, options: Mapping[str, str]) -> None:
@@ -59,11 +54,7 @@ class Pip:
         self._pip = asyncio.Lock()  # one pip at a time
 
     async def installed(self) -> str:
-        """Return the installed version, after undoing an interrupted installation.
-
-        Raises:
-            ConfigError: The package is not installed.
-        """
+        """Undo an interrupted installation, and return the version or raise `ConfigError`."""
         await self._restore()
         if self._marker.exists():
             return bounded.file_text(self._marker)
@@ -145,10 +136,7 @@ class Pip:
         return not self._marker.exists() and self._has(context.version)
 
     async def _restore(self) -> None:
-        """Restore the package's previous version if an installation with pip did not finish.
-
-        Nothing is done while pip is still running.
-        """
+        """Restore the package's previous version if pip has ended without finishing."""
         if not self._marker.exists() or self._pip.locked():
             return
         async with self._pip:

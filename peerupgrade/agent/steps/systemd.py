@@ -50,11 +50,7 @@ class Systemd:
         self.undrain = partial(self._send, options["undrain_signal"]) if given else None
 
     async def prepare(self, _context: TurnContext) -> str:
-        """Check that systemd can load the unit, and return a status message for operators.
-
-        Raises:
-            ProgramError: The unit is not loaded.
-        """
+        """Raise `ProgramError` unless systemd can load the unit."""
         state = (await self._run("show", "--property=LoadState", "--value", self._unit)).strip()
         if state != "loaded":
             raise ProgramError(
@@ -77,13 +73,7 @@ class Systemd:
         return f"{self._unit} was started"
 
     async def verify(self, _context: TurnContext) -> str:
-        """Check that the unit is active and stays so for two seconds.
-
-        Return a status message for operators.
-
-        Raises:
-            ProgramError: The unit is not active.
-        """
+        """Raise `ProgramError` unless the unit is active and stays so for two seconds."""
         await self._run("is-active", self._unit)
         await asyncio.sleep(_SETTLE_S)
         return f"{self._unit} is {await self._run('is-active', self._unit)}"

@@ -11,10 +11,7 @@ from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
 
 class ActingCommand:
-    """Runs the configured `on_acting_command` whenever the node switches its acting version.
-
-    An instance is registered as a callback of the node. The call fails if the command fails.
-    """
+    """A node's callback that runs `on_acting_command` at each switch, and fails if that does."""
 
     def __init__(self, command: str, timeout_s: float) -> None:
         self._command = command
@@ -22,12 +19,7 @@ class ActingCommand:
         self._has_run = False
 
     async def __call__(self, version: str, previous: str | None) -> None:
-        """Run `on_acting_command` for a switch from the acting version `previous` to `version`.
-
-        Raises:
-            ProgramError: The command has failed.
-            TimeLimitError: The command has timed out.
-        """
+        """Run the command for a switch, or raise `ProgramError` or `TimeLimitError`."""
         ran = await STEP_PROGRAMS.run(
             "on_acting_command",
             self._command,

@@ -32,10 +32,7 @@ _NOTE_CHARS_MAX = 200
 class HookCommand:
     """Runs `before_command` or `migration_command`, pausing longer after each failure.
 
-    Both are hooks: they run once for the whole cluster, before or after the acting version rises.
-
-    Raises:
-        ConfigError: The command has a misspelled placeholder.
+    A misspelled placeholder raises `ConfigError`.
     """
 
     def __init__(self, phase: HookPhase, command: str) -> None:

@@ -90,10 +90,7 @@ async def joined(parts: AsyncIterable[bytes], bytes_max: int) -> bytes:
 
 
 async def lines(parts: AsyncIterable[bytes], line_bytes_max: int) -> AsyncIterator[bytes]:
-    """Yield the complete lines of a stream, without their line ends.
-
-    Raise `TooLargeError` if an unfinished line grows beyond `line_bytes_max`.
-    """
+    """Yield complete lines without their ends; raise `TooLargeError` if one grows too long."""
     line = bytearray()
     async for part in parts:
         *ends, rest = part.split(b"\n")

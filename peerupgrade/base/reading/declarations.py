@@ -120,10 +120,7 @@ class Declaration:
         return bool(self.empty) or value not in ("", (), [], {})
 
     def deprecation(self, where: str) -> str:
-        """Return the warning that this setting is deprecated.
-
-        `where` is the subject of the warning: the setting's name, and where it was given.
-        """
+        """Return the warning that this setting, which it calls `where`, is deprecated."""
         return f"{where} is deprecated: {self.deprecated}"
 
 
@@ -170,12 +167,7 @@ def _default_text(default: object) -> str:
 
 
 def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
-    """Validate every setting of a dataclass, and warn about deprecated ones that are given.
-
-    Raises:
-        ConfigError: A value is not allowed. The message names the setting, its value and the
-            allowed values.
-    """
+    """Apply `check` to every setting of a dataclass, and warn of deprecated ones that are given."""
     for name, declaration in declared.items():
         value = getattr(settings, name)
         if value is None and declaration.is_optional:
@@ -188,18 +180,10 @@ def check_all(settings: object, declared: Mapping[str, Declaration]) -> None:
 
 
 def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: bool = True) -> Any:
-    """Validate the value of a setting, and return it converted to its declared type.
+    """Return the value of the setting `what`, converted to its declared type `kind`.
 
-    Args:
-        what: The name of the setting and its source, for the error message.
-        value: The value as it was given.
-        kind: The declared type with its bounds.
-        hidden: Whether to keep the value out of the error message.
-        strict: Whether to refuse numbers that are given as text.
-
-    Raises:
-        ConfigError: A value is not allowed. The message names the setting, its value and the
-            allowed values.
+    A `ConfigError` names the allowed values, and the given one unless it is `hidden`. With
+    `strict`, numbers that are given as text are refused.
     """
     try:
         converted = msgspec.convert(value, kind, strict=strict)
@@ -223,11 +207,7 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
 
 
 def check_ordered(what: str, names: object) -> None:
-    """Refuse a set where the order of the names matters.
-
-    Raises:
-        ConfigError: `names` is a set.
-    """
+    """Raise `ConfigError` if names whose order matters are given as a set."""
     if isinstance(names, set | frozenset):
         raise ConfigError(
             f"{what} is a set, which has another order in each process",

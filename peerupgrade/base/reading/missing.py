@@ -18,14 +18,7 @@ class SeveralMissingError(ConfigError):
 
 
 def check_none_missing(missing: Sequence[ConfigError]) -> None:
-    """Raise one error for all settings that are missing, if there are any.
-
-    `missing` has one error for each such setting.
-
-    Raises:
-        ConfigError: Settings are missing. If `missing` has only one error, that error itself is
-            raised.
-    """
+    """Raise the errors of all missing settings, if there are any, as one `ConfigError`."""
     if len(missing) == 1:
         raise missing[0]
     if missing:

@@ -65,12 +65,9 @@ def from_variables(
     environment: Mapping[str, str],
     split_pairs: Callable[[str, str], Iterable[str]] = lambda _variable, text: texts.items(text),
 ) -> dict[str, Any]:
-    """Return the settings that the variables in `environment` give, by name.
+    """Return by name the settings in the variables of `environment`, or raise `ConfigError`.
 
     `split_pairs` takes the name and the text of a variable, and returns its KEY=VALUE words.
-
-    Raises:
-        ConfigError: A value is not allowed. The message names the variable.
     """
     values = {}
     for name, declared in declarations.items():

@@ -47,14 +47,9 @@ _SHELL_VARIABLE = re.compile(r"\$[\w{]")
 
 
 def decode(data: bytes, errors: str = "strict") -> str:
-    """Decode the bytes of a text file, dropping its byte order mark and normalising line ends.
+    """Decode UTF-8, or the encoding of a byte order mark, and normalise the line ends.
 
-    Args:
-        data: The text in UTF-8, or in the encoding that its byte order mark names.
-        errors: How to handle invalid bytes, as for `bytes.decode`.
-
-    Raises:
-        UnicodeDecodeError: The data is not valid text.
+    Invalid bytes are handled as by `bytes.decode`.
     """
     encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
     text = data.decode(encoding, errors)
@@ -65,11 +60,7 @@ def decode(data: bytes, errors: str = "strict") -> str:
 
 
 def read_file(path: str | Path, what: str = "") -> str:
-    """Read a text file that a person has written. `what` names the file in error messages.
-
-    Raises:
-        ConfigError: The file cannot be read. The message names the file, the line and the cause.
-    """
+    """Read a file that a person wrote, or raise `ConfigError` with `what`, the line and cause."""
     if "\n" in str(path):
         what = what or "the settings"
         raise ConfigError(f"cannot read {what}: a text is given", hint="give the path of a file")
@@ -134,13 +125,7 @@ def entries(text: str) -> Iterator[tuple[int, str]]:
 
 
 def read_value(path: str | Path, what: str) -> str:
-    """Read a file that contains one value, such as a token.
-
-    `what` names the file in error messages.
-
-    Raises:
-        ConfigError: The file cannot be read, is empty, or has several lines.
-    """
+    """Like `read_file`, for a file that must have exactly one line, such as a token."""
     value = plain(read_file(path, what))
     if not value:
         raise ConfigError(f"{what} {path} is empty")
@@ -167,15 +152,9 @@ def variable(name: str) -> str:
 
 
 def whole_path(where: str, path: str) -> str:
-    """Expand a leading `~/` in a path to the home directory, as a shell does.
+    """Expand a leading `~/` as a shell does, unless a file has exactly this name.
 
-    Args:
-        where: The name of the setting, for the error message.
-        path: The path as it was written. If a file or directory has exactly this name, it is not
-            expanded.
-
-    Raises:
-        ConfigError: The path contains a shell variable, or this user has no home directory.
+    A shell variable or a missing home directory raises a `ConfigError` about the setting `where`.
     """
     if os.path.lexists(path):
         return path

@@ -21,11 +21,8 @@ _NOTHING = nullcontext()
 def span(name: str, *, trace: str = "", **attributes: str | int) -> AbstractContextManager[None]:
     """Return a context manager that records an OpenTelemetry span, if tracing is set up.
 
-    Args:
-        name: The name of the span.
-        trace: A text from which the trace id is derived, so that spans with the same text are in
-            one trace, also on other nodes and after a restart. The default is the caller's trace.
-        attributes: The span's attributes, whose names get the prefix `peerupgrade.`.
+    Spans with the same text in `trace` are in one trace, also on other nodes and after a restart.
+    The default is the caller's trace. The attributes' names get the prefix `peerupgrade.`.
     """
     api = _api()
     return _NOTHING if api is None else _recorded(api, name, trace, attributes)
@@ -58,10 +55,7 @@ def past_span(name: str, began_ms: int, took_ms: float, **attributes: str | int)
 
 
 def trace_variables() -> dict[str, str]:
-    """Return the environment variables by which a child process continues the current trace.
-
-    The result is empty unless tracing is set up.
-    """
+    """Return the variables by which a child process continues the current trace, if any."""
     if _api() is None:
         return {}
     from opentelemetry.propagate import inject
@@ -87,10 +81,7 @@ def _named(attributes: dict[str, str | int]) -> dict[str, str | int]:
 
 
 def _context(api: Any, trace: str) -> Any:
-    """Return an OpenTelemetry context whose trace id is a hash of the text `trace`.
-
-    `api` is OpenTelemetry's tracing module.
-    """
+    """Return an OpenTelemetry context whose trace id is a hash of the text `trace`."""
     digest = sha256(trace.encode()).digest()
     parent = api.SpanContext(
         trace_id=int.from_bytes(digest[:16]),

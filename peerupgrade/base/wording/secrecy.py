@@ -69,10 +69,7 @@ def keep_secret(*secrets: str) -> None:
 
 
 def masked(text: str) -> str:
-    """Return the text with passwords and tokens replaced by a mask.
-
-    This hides the secrets that were given to `keep_secret`, and text that looks like a secret.
-    """
+    """Mask the secrets that were given to `keep_secret`, and text that looks like a secret."""
     for secret in sorted(_configured, key=len, reverse=True):
         if len(secret) >= _WHOLE_WORD_CHARS and not secret.isalpha():
             text = text.replace(secret, MASK)

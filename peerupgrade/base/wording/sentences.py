@@ -9,10 +9,7 @@ def counted(number: int, noun: str) -> str:
 
 
 def with_detail(text: str, detail: str) -> str:
-    """Append a reason or a hint to a message, if there is one.
-
-    The separator is a colon, or a semicolon if either part already contains a colon.
-    """
+    """Append any reason or hint after a colon, or a semicolon if either part has a colon."""
     if not detail:
         return text
     return f"{text}{';' if ': ' in text or ': ' in detail else ':'} {detail}"

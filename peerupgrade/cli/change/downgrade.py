@@ -117,10 +117,8 @@ async def print_refusal(client: Client) -> None:
 async def is_lowered(client: Client, downgrades: int, *, settled: bool) -> bool:
     """Wait for the master's decision about a downgrade; return False if it was refused.
 
-    Args:
-        client: A client for any node of the cluster.
-        downgrades: The cluster's count of completed downgrades before this one was requested.
-        settled: Whether to also wait until all members have confirmed the lower version.
+    `downgrades` is the cluster's count before the request. With `settled`, this also waits until
+    all members have confirmed the lower version.
     """
     while True:
         cluster = await client.cluster()

@@ -76,11 +76,7 @@ class NodeScope:
     ] = ()
 
     async def left_out(self, client: Client) -> tuple[str, ...]:
-        """Return the names of the nodes that `--skip` and `--where` leave out of a rollout.
-
-        Raises:
-            ConfigError: `--where` is malformed, or no node matches it.
-        """
+        """Name the nodes that `--skip` and `--where` leave out, or raise `ConfigError`."""
         if not self.where:
             return self.skip
         wanted = [condition.partition("=") for condition in self.where]
@@ -107,10 +103,7 @@ _ALL_NODES = NodeScope()
 @Parameter(name="*")
 @dataclass(frozen=True, slots=True)
 class RolloutScope(NodeScope):
-    """The options that choose which nodes to upgrade, plus `--lowest-supported`.
-
-    That option gives the oldest version that the new release can run beside.
-    """
+    """The options that choose which nodes to upgrade, plus `--lowest-supported`."""
 
     lowest_supported: Annotated[
         str | None,
@@ -177,15 +170,8 @@ class Control(Target):
     ) -> int | None:
         """Follow a rollout that a command with `--wait` tried to start a second time.
 
-        This lets a pipeline repeat a command such as `upgrade start --wait`, although the cluster
-        refuses to start the same rollout twice. `rule` is the id of the reason for the refusal.
-
-        `version`, `left_out` (the nodes to skip) and `prepare_only` (only get the release ready,
-        without installing it) describe the rollout that the command asked for. They are compared
-        with the existing rollout.
-
-        Returns:
-            The exit code, or None if the refusal stands.
+        This lets a pipeline repeat a command, although the cluster refuses it by `rule`. The other
+        arguments describe what it asked for. Return the exit code, or None if the refusal stands.
         """
         if not self.waits:
             return None
@@ -414,11 +400,7 @@ async def retry(
 
 
 async def _failed_nodes(client: Client) -> tuple[str, ...]:
-    """Return the names of the nodes whose upgrade step has failed or was interrupted.
-
-    Raises:
-        RefusedError: There is no such node.
-    """
+    """Name the nodes whose step has failed or was interrupted; raise `RefusedError` if none has."""
     rollout = (await client.upgrade()).rollout
     members = rollout.members if rollout is not None else ()
     failed = tuple(member.name for member in members if member.step_state in ("failed", "unknown"))
@@ -486,11 +468,7 @@ async def abort(
 async def _wait_for(
     goal: Goal, target: Target, client: Client, upgrade: Upgrade, timeout: timedelta | None
 ) -> int:
-    """Print a rollout's progress until it has succeeded or failed; return the exit code.
-
-    `upgrade` is a node's latest report on the rollout. `goal` says which rollout to follow, and
-    whether a rollback counts as success.
-    """
+    """Print a rollout's progress until it has succeeded or failed; return the exit code."""
     goal = goal.identified(upgrade)
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
     answers = True
@@ -536,12 +514,8 @@ async def _goal_of_repeated(
 ) -> tuple[Goal, Upgrade] | None:
     """Find the running or finished rollout that a refused `upgrade start` asked for again.
 
-    Return what `--wait` should wait for, and the current state of the upgrade. Return None if the
-    command asked for another rollout, or was refused for another reason. `rule` is the id of the
-    reason for the refusal.
-
-    `version`, `left_out` (the nodes to skip) and `prepare_only` (only get the release ready,
-    without installing it) describe what the command asked for.
+    Return the goal for `--wait` and the state of the upgrade, or None if the command asked for
+    another rollout, or was refused for another reason. The arguments are those of `attach`.
     """
     if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL):
         return None

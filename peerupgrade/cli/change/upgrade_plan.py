@@ -116,11 +116,7 @@ def _print_plan(plan: UpgradePlan) -> None:
 
 
 def _print_order(plan: UpgradePlan) -> None:
-    """Print a table of the nodes in the order in which they would be upgraded.
-
-    Nodes that are down together form a batch. The row of each batch's first node shows when the
-    batch starts.
-    """
+    """Print the nodes in the order of their upgrades, with the start of each batch."""
     notes, starts, batch_of = dict[str, str](), dict[str, str](), dict[str, int]()
     for number, batch in enumerate(plan.batches, 1):
         batch_of |= dict.fromkeys(batch.nodes, number)
@@ -322,10 +318,7 @@ def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
 
 
 def _sizes(rehearsal: CollectionRehearsal) -> str:
-    """Return the average bytes per record before and after a trial conversion, as "90 -> 120".
-
-    The result is "-" if no record was converted, or the sizes are unknown.
-    """
+    """Return a record's average bytes around a trial conversion, as "90 -> 120"; "-" if unknown."""
     if not rehearsal.converted or rehearsal.before_bytes is None or rehearsal.after_bytes is None:
         return "-"
     before, after = (

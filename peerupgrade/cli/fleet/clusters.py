@@ -43,11 +43,7 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     strategy: dict[str, Any] = field(default_factory=dict)
 
     def clients(self) -> list[Client]:
-        """Return an API client for each of the cluster's listed nodes.
-
-        Raises:
-            ConfigError: The token cannot be read.
-        """
+        """Return a client for each listed node; raise `ConfigError` if the token is unreadable."""
         if self.token_file:
             token = read_value(self.token_file, f"token_file of {self.name}")
         else:
@@ -56,11 +52,7 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return [Client(url, token, **certificates) for url in self.servers]
 
     async def ask(self, question: Callable[[Client], Awaitable[_T]]) -> _T:
-        """Call `question` with a client for each listed node in turn, until one answers.
-
-        Raises:
-            PeerUpgradeError: The request failed, or no node has answered.
-        """
+        """Put `question` to each listed node until one answers, or raise `PeerUpgradeError`."""
         failure: PeerUpgradeError | None = None
         for client in self.clients():
             try:
@@ -84,11 +76,7 @@ class Fleet(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 def read_fleet(path: Path) -> Fleet:
-    """Read and validate the TOML file that lists the clusters of a fleet.
-
-    Raises:
-        ConfigError: The file is unreadable or invalid. The message says where.
-    """
+    """Read the TOML file that lists the clusters of a fleet, or raise `ConfigError`."""
     table = read_toml(path, Fleet.__struct_fields__)
     try:
         fleet = msgspec.convert(table, Fleet)

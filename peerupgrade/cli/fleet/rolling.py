@@ -29,11 +29,7 @@ _PATIENCE_S = 30.0  # a node that has just been restarted can block a cluster fo
 
 
 class Order(Struct, frozen=True):
-    """The upgrade that each cluster of a fleet (a list of clusters) is asked to run in turn.
-
-    `by` names the operator. `strategy` has the options that `Client.start_upgrade` takes, such as
-    how many nodes may be down at once.
-    """
+    """The upgrade that each cluster of a fleet runs in turn; see `Client.start_upgrade`."""
 
     version: str
     by: str
@@ -75,10 +71,7 @@ async def _needs_version(cluster: FleetCluster, version: str) -> bool:
 
 
 async def _begin(cluster: FleetCluster, order: Order) -> Goal | None:
-    """Start upgrading a cluster, unless it is already being upgraded to the same version.
-
-    Return the rollout to follow, or None if all nodes already have the version.
-    """
+    """Start or join a cluster's rollout, and return it; None if all nodes have the version."""
 
     async def begin(client: Client) -> Goal:
         upgrade = await client.upgrade()
@@ -132,10 +125,7 @@ async def _until_switched(cluster: FleetCluster, report: Report) -> None:
 
 
 async def _soak(cluster: FleetCluster, soak_s: float, report: Report) -> None:
-    """Wait until `soak_s` seconds have passed since a cluster completed its upgrade.
-
-    Fail if the cluster needs an operator meanwhile.
-    """
+    """Wait until `soak_s` after a cluster's upgrade, and fail if it needs an operator meanwhile."""
     watch = _Watch(report)
     while True:
         state = await watch.poll(cluster)

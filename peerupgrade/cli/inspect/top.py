@@ -44,10 +44,7 @@ Line = list[Segment]
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """The responses from which `peerupgrade top` draws its screen.
-
-    `at_s` is the time at which they arrived, on this machine's monotonic clock.
-    """
+    """The responses from which `top` draws its screen, and the monotonic time of their arrival."""
 
     cluster_name: str
     cluster: Cluster
@@ -58,11 +55,7 @@ class Answers:
 
 
 async def show_live_screen(target: Target) -> int:
-    """Show and refresh the screen of `peerupgrade top` until the user quits, then return 0.
-
-    Raises:
-        PeerUpgradeError: The first request to a node fails.
-    """
+    """Refresh the screen until the user quits. Only the first request raises its error."""
     screen = TopScreen(await _ask(target))
     console = Console(highlight=False, markup=False)
     with cancelled_by_q(), Live(screen, console=console, screen=True, refresh_per_second=4):

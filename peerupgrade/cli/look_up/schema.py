@@ -30,13 +30,7 @@ def schema(
 
 
 def schema_of(words: str) -> dict[str, object]:
-    """Return the JSON schema of the output of a command.
-
-    `words` is the name of the command, such as "upgrade status".
-
-    Raises:
-        NotFoundError: There is no such command, or it prints no JSON.
-    """
+    """Return the JSON schema of a command such as "upgrade status", or raise `NotFoundError`."""
     commands = {listed.words: listed for group in GROUPS.values() for listed in group}
     known = {name: listed for name, listed in commands.items() if listed.responds or listed.prints}
     scenarios = "lab.loadtest.results:ScenarioResults"

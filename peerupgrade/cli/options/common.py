@@ -25,10 +25,7 @@ NO_REASON = "no reason given"  # the default in an emergency, because nodes refu
 
 
 def flag(text: str, **more: Any) -> Parameter:
-    """Declare an option that is off unless it is given; `text` is its help.
-
-    `more` has further arguments for cyclopts' `Parameter`.
-    """
+    """Declare an option that is off unless it is given; `text` is its help."""
     return Parameter(help=text, negative="", show_default=False, **more)
 
 

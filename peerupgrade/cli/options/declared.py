@@ -16,13 +16,9 @@ Option: TypeAlias = tuple[Declaration, Any, tuple[Parameter, ...]]
 
 
 def make_options(module: str, options: Iterable[Option], *, shows_defaults: bool = True) -> type:
-    """Build a dataclass of command-line options from settings; each is None unless given.
+    """Build a dataclass of options for `module` from settings; each is None unless given.
 
-    Args:
-        module: The name of the module that uses the dataclass.
-        options: The declarations, each of which becomes a field.
-        shows_defaults: Whether the help shows defaults. Pass False if an option that is not given
-            keeps its current value.
+    Turn `shows_defaults` off if an option that is not given keeps its current value.
     """
     groups = dict[str, Group]()
     fields = []

@@ -29,11 +29,7 @@ _PART = rf"([0-9]+(?:\.[0-9]+)?) ?({'|'.join(_UNITS_S)})(?![a-z]) ?"
 
 
 def to_duration(_: Any, tokens: Sequence[Token]) -> timedelta:
-    """Convert a duration such as `1h30m`; a plain number means seconds.
-
-    Raises:
-        ConfigError: The text is not a duration.
-    """
+    """Convert a duration such as `1h30m`, or a number of seconds, or raise `ConfigError`."""
     (token,) = tokens
     text = token.value.strip()
     sign, text = -1 if text.startswith("-") else 1, text[text.startswith(("-", "+")) :]

@@ -23,10 +23,7 @@ NewVersion: TypeAlias = Annotated[str, Parameter(help="Version to install on eve
 
 
 def option_name(declared: Declaration) -> str:
-    """Return a rollout setting's command-line name, such as --soak for `soak_s`.
-
-    The list `windows` becomes the repeatable option --window.
-    """
+    """Return a setting's option, such as --soak for `soak_s`, or --window for `windows`."""
     name = declared.name.removesuffix("_s" if declared.plain is float else "")
     return f"--{'window' if name == 'windows' else name.replace('_', '-')}"
 
@@ -59,11 +56,7 @@ class ChosenStrategy:
     options: Annotated[Options, Parameter(name="*")] = _NOT_GIVEN  # type: ignore[valid-type]
 
     def given(self) -> dict[str, Any]:
-        """Return the rollout options from the file and the command line, for the HTTP API.
-
-        Raises:
-            ConfigError: The file cannot be used, or an option has an invalid value.
-        """
+        """Merge the file's and the command's options for the HTTP API, or raise `ConfigError`."""
         values = {} if self.strategy is None else _from_file(self.strategy)
         for name in OPTIONS:
             value = getattr(self.options, name)
@@ -85,10 +78,7 @@ class ChangedStrategy(ChosenStrategy):
 
 
 def warn_of_zones(*times: str) -> None:
-    """Print a hint for each period or time window whose time zone the user may not have meant.
-
-    An example of such a zone is `EST`, which has no summer time.
-    """
+    """Print a hint for each time zone that may not be meant, such as `EST` in summer."""
     for hint in dict.fromkeys(map(zone_hint, times)):
         if hint:
             print_message(hint)

@@ -95,10 +95,7 @@ class Target(AskedNode):
         return self.json or self.output == "json"
 
     def printed_json(self, client: Client) -> bool:
-        """If the user asked for JSON, print the client's latest response and return True.
-
-        Otherwise print nothing and return False, so that the caller prints its own text.
-        """
+        """Print the client's latest response if the user asked for JSON; return whether it did."""
         if self.as_json:
             print(msgspec.json.format(client.received, indent=2).decode())
         return self.as_json
@@ -209,10 +206,7 @@ def _client(running: Running, token: str = "") -> Client:
 
 
 def _match(running: list[Running], target: AskedNode) -> Running:
-    """Choose one of the running nodes that match the options, to send the request to.
-
-    It does not matter which one, because every node answers for its whole cluster.
-    """
+    """Choose any running node that matches the options, since each answers for its cluster."""
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",

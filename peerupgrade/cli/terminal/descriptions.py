@@ -56,10 +56,7 @@ def author_text(by: str) -> str:
 
 
 def hold_text(hold: Hold, now_ms: int | None) -> str:
-    """Describe an operator's order to wait: its reason, author and age, and when it ends.
-
-    The order is a hold, which keeps the acting version from rising, or a pause.
-    """
+    """Describe a hold or a pause: its reason, author and age, and when it ends."""
     until = f", until {moment(hold.until)}" if hold.until else ""
     return f"{plain(hold.reason)} ({plain(hold.by)}, for {age(hold.at_ms, now_ms)}{until})"
 
@@ -100,10 +97,7 @@ def progress_bar(share: float | None) -> str:
 
 
 def strategy_text(strategy: Strategy, failed: int = 0) -> str:
-    """Describe a rollout's options in words, such as how many nodes may be down at once.
-
-    `failed` is the number of nodes that have failed so far.
-    """
+    """Describe a rollout's options in words, given how many nodes have `failed` so far."""
     return ", ".join(_options(strategy, failed))
 
 

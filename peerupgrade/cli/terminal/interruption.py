@@ -80,12 +80,9 @@ def interruptions() -> Iterator[Callable[[], None]]:
 
 
 def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine and return its result, but cancel it if a signal to stop arrives.
+    """Run a coroutine; if a signal to stop arrives, cancel it and raise `KeyboardInterrupt`.
 
     Further signals are ignored, so that its cleanup can finish.
-
-    Raises:
-        KeyboardInterrupt: A signal has cancelled the coroutine.
     """
 
     async def run() -> T:

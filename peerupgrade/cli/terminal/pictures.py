@@ -25,11 +25,7 @@ PictureFile: TypeAlias = Annotated[
 
 
 def check_picture(path: Path) -> None:
-    """Check that a picture could be written to a path, before any work is spent on it.
-
-    Raises:
-        ConfigError: The file cannot be written, or the library for PNG is missing.
-    """
+    """Raise `ConfigError` if a picture could not be written, before any work is spent on it."""
     check_writable(path)
     if _is_png(path) and find_spec("resvg_py") is None:
         raise ConfigError(
@@ -51,11 +47,7 @@ def check_writable(path: Path) -> None:
 
 
 def write_picture(path: Path, picture: str) -> None:
-    """Write an SVG picture to a file, as PNG if the name ends in .png, and print the path.
-
-    Raises:
-        DiskError: The file cannot be written.
-    """
+    """Write an SVG, as PNG if the name says so, and print the path, or raise `DiskError`."""
     write_file(path, _to_png(picture) if _is_png(path) else picture.encode(), "picture")
 
 
@@ -71,11 +63,7 @@ def write_file(path: Path, content: bytes, what: str) -> None:
 
 
 async def save_picture(path: Path | None, draw: Callable[[], Awaitable[str]]) -> None:
-    """Write the SVG picture that `draw` returns to `path`; do nothing if `path` is None.
-
-    Raises:
-        ConfigError: The file cannot be written.
-    """
+    """Write the SVG that `draw` returns unless `path` is None, or raise `ConfigError`."""
     if path is not None:
         check_picture(path)
         write_picture(path, await draw())

@@ -165,11 +165,7 @@ class Delays:
         self._reports: dict[tuple[str, tuple[str, ...]], int] = {}
 
     def lasting(self, upgrade: Upgrade) -> list[str]:
-        """Return a line for each newly confirmed reason why the rollout is waiting.
-
-        A reason is confirmed when two polls in a row have shown it, and is returned only at that
-        moment.
-        """
+        """Return a line for each reason to wait that has just lasted for two polls in a row."""
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
         delays = (blocker for blocker in upgrade.blockers if _is_delay(blocker, rollout))
@@ -187,10 +183,7 @@ class Delays:
 
 
 def has_step(member: RolloutMember) -> bool:
-    """True if a node is being upgraded, or has begun to get the new release ready.
-
-    The latter is the step `prepare`, such as a download, which runs before the node is taken down.
-    """
+    """True if a node is being upgraded, or has begun its prepare step."""
     return member.state == "in_progress" or (member.state == "waiting" and member.step is not None)
 
 

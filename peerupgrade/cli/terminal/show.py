@@ -40,10 +40,7 @@ def print_message(text: str) -> None:
 def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
     """Ask a question on the terminal, and return whether the answer is yes.
 
-    Pass False as `may_ask` if a prompt is not acceptable, as when the command prints JSON.
-
-    Raises:
-        ConfigError: There is no terminal, or `may_ask` is False.
+    Without a terminal or `may_ask`, as when the command prints JSON, this raises `ConfigError`.
     """
     # Imported here, because it loads asyncio, which several commands do not need.
     from peerupgrade.cli.terminal.interruption import immediate_interruption
@@ -106,20 +103,14 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> No
 def split_rows(
     rows: Sequence[_Row], is_notable: Callable[[_Row], bool]
 ) -> tuple[list[_Row], list[_Row]]:
-    """Split a table's rows into two lists: those to show, and those to hide.
-
-    A short table shows all rows. A long one shows only rows for which `is_notable` is true.
-    """
+    """Return the rows to show and those to hide. A long table shows only the notable ones."""
     if len(rows) <= _ROWS_MAX:
         return list(rows), []
     return [row for row in rows if is_notable(row)], [row for row in rows if not is_notable(row)]
 
 
 def print_hidden(counts: Mapping[str, int]) -> None:
-    """Print how many nodes a shortened table has left out; print nothing if `counts` is empty.
-
-    `counts` maps a word that describes such nodes, such as their state, to their number.
-    """
+    """Print how many nodes of each state a shortened table has left out, if any."""
     if counts:
         kinds = ", ".join(f"{count} {plain(kind)}" for kind, count in counts.items())
         print(f"not shown: {kinds}; -o json lists every node")

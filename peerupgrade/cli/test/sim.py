@@ -136,11 +136,7 @@ def _report_failure(failed: SeedResult, nodes: int, story: TextIO) -> None:
 
 
 def _numbers(only: str) -> frozenset[int] | None:
-    """Parse the value of `--only`, such as `3,8,41`; return None (all events) if it is empty.
-
-    Raises:
-        ConfigError: The value is not a list of numbers.
-    """
+    """Parse `--only`, such as `3,8,41`, or raise `ConfigError`; None means all events."""
     if not only:
         return None
     try:

@@ -30,13 +30,7 @@ def from_toml(value: object) -> object:
 
 
 def check_moment(text: str) -> str:
-    """Validate a date or time, and return it in normal form with its time zone.
-
-    The normal form looks like "2026-12-20 22:00 UTC". An empty text stays empty.
-
-    Raises:
-        ConfigError: The text cannot be parsed.
-    """
+    """Normalize a time as in "2026-12-20 22:00 UTC", or raise `ConfigError`; "" stays empty."""
     if not text.strip():
         return ""
     matched = _parsed(_MOMENT, text, "2026-12-20 22:00")
@@ -47,10 +41,7 @@ def check_moment(text: str) -> str:
 
 @cache
 def moment_ms(moment: str) -> int:
-    """Convert a normalized moment, such as "2026-12-20 22:00 UTC", to Unix milliseconds.
-
-    An empty text becomes 0.
-    """
+    """Convert the result of `check_moment` to Unix milliseconds; "" becomes 0."""
     if not moment:
         return 0
     at, _, zone = moment.rpartition(" ")
@@ -58,13 +49,9 @@ def moment_ms(moment: str) -> int:
 
 
 def parse_period(text: str) -> tuple[str, int, int]:
-    """Parse a period such as `2026-12-20..2027-01-04`.
+    """Parse a period such as `2026-12-20..2027-01-04`, or raise `ConfigError`.
 
-    Returns:
-        The period in normal form with its time zone, and its start and end in Unix milliseconds.
-
-    Raises:
-        ConfigError: The period cannot be parsed, or ends before it begins.
+    Return its normal form with its time zone, and its start and end in Unix milliseconds.
     """
     matched = _parsed(_PERIOD, text, "2026-12-20..2027-01-04")
     zone = check_zone(matched["zone"])

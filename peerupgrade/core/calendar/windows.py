@@ -30,13 +30,9 @@ _TIME = re.compile(r"(\d\d):(\d\d)")
 
 
 def check_window(text: str) -> str:
-    """Validate a maintenance window, such as `mon-fri 22:00-05:00`, and normalize it.
+    """Normalize a maintenance window, such as `mon-fri 22:00-05:00`, or raise `ConfigError`.
 
-    A window is a weekly time in which a rollout may take nodes down. The result has single spaces,
-    and is in lower case except for its time zone.
-
-    Raises:
-        ConfigError: The window cannot be parsed.
+    The result has single spaces, and is in lower case except for its time zone.
     """
     plain = " ".join(text.split())
     if len(plain) > _CHARS_MAX:
@@ -56,11 +52,7 @@ class _Span(NamedTuple):
 
 
 def opens_at_ms(windows: Collection[str], now_ms: int) -> int:
-    """Return when the next maintenance window opens; `now_ms` if one is open or none is set.
-
-    The `windows` are weekly times in which a rollout may take nodes down. An example is `mon-fri
-    22:00-05:00`. Times are Unix milliseconds.
-    """
+    """Return the Unix time at which a window next opens; `now_ms` if one is open or none is set."""
 
     def opens_ms(span: _Span) -> int:
         local_ms = to_local(now_ms, span.zone)
@@ -74,11 +66,7 @@ def opens_at_ms(windows: Collection[str], now_ms: int) -> int:
 
 
 def closed_at_ms(windows: Collection[str], now_ms: int) -> int:
-    """Return when the last maintenance window closed. Call it only while none is open.
-
-    The `windows` are weekly times in which a rollout may take nodes down. Times are Unix
-    milliseconds.
-    """
+    """Return the Unix time at which the last window closed. Call it only while none is open."""
 
     def closed_ms(span: _Span) -> int:
         local_ms = to_local(now_ms, span.zone)
@@ -89,10 +77,7 @@ def closed_at_ms(windows: Collection[str], now_ms: int) -> int:
 
 
 def first_zone(windows: Collection[str]) -> str:
-    """Return the time zone of the first maintenance window, in which times are shown.
-
-    Without any window, the result is "UTC".
-    """
+    """Return the zone in which times are shown: that of the first window, or else "UTC"."""
     return next((span.zone for window in windows for span in _spans(window)), "UTC")
 
 
@@ -103,10 +88,7 @@ def with_zones(windows: Collection[str]) -> str:
 
 
 def _since(place_ms: int, now_ms: int) -> int:
-    """Return how many milliseconds ago a given time of the week last occurred.
-
-    `place_ms` is that time of the week, in milliseconds after Monday 00:00.
-    """
+    """Return how long ago it was last `place_ms` after Monday 00:00, in milliseconds."""
     return (now_ms - _FIRST_MONDAY_MS - place_ms) % _WEEK_MS
 
 

@@ -16,11 +16,7 @@ EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 - on the clock of any zone
 
 
 def check_zone(zone: str | None) -> str:
-    """Validate the name of a time zone and return it; without a name, return "UTC".
-
-    Raises:
-        ConfigError: There is no such zone.
-    """
+    """Return the name of a time zone, or "UTC" for none; raise `ConfigError` if it is unknown."""
     zone = zone or "UTC"
     try:
         ZoneInfo(zone)

@@ -49,10 +49,7 @@ class ConversionWatch:
         self._read_after = record.raised_revision if record is not None and settled else 0
 
     def collection_audited(self, collection: str, result: Audited) -> None:
-        """Note the result of a request to scan a collection for documents in older formats.
-
-        The collection counts as converted only if the scan is complete, and has found none.
-        """
+        """Note the result of an `Audit`. Only a complete scan without older documents counts."""
         if result.ended and not result.older:
             self._scanned |= {collection}
 
@@ -65,11 +62,7 @@ class ConversionWatch:
         self._confirming = _scope_of(snapshot) if proves_data else None  # mutant: R18b
 
     def commit_is_durable(self) -> None:
-        """Note that the store's replicas have confirmed the master's last write.
-
-        If that write was made to prove that the replicas have all converted data, the proof is now
-        complete.
-        """
+        """Note that the replicas have confirmed the last write, which may complete the proof."""
         if self._confirming is not None:
             self._confirmed = self._confirming
 

@@ -55,10 +55,7 @@ class Converter:
     _not_before_s: float = 0.0
 
     def is_due(self, record: ClusterRecord | None) -> bool:
-        """True if this node should look for shared data to convert to the acting version's formats.
-
-        The program must know some collections, and `record` must say that a conversion is running.
-        """
+        """True if the program knows collections, and `record` says that a conversion is running."""
         return bool(self.formats) and record is not None and record.is_converting
 
     def reconcile(
@@ -103,12 +100,7 @@ class Converter:
         return self._request_share()
 
     def replied(self, now: float, call: int, reply: Reply) -> list[Effect]:
-        """Handle the store's reply to a request for the next batch of documents to convert.
-
-        A batch is passed to the program to convert. If there is none, the node goes on to the next
-        collection. `call` is the number of the answered request. Replies to earlier requests are
-        ignored.
-        """
+        """Pass the latest request's batch to the program, or else go on to the next collection."""
         if call != self._calls or self._origin is None:
             return []
         if not isinstance(reply, Share):

@@ -36,10 +36,7 @@ class MoveWatch:
     _asked_s: float = 0.0
 
     def next_request(self, now: float, snapshot: Snapshot) -> MoveDocuments | None:
-        """Return the next request to move documents of shared data to their new partitions.
-
-        The result is None if no document is known to be left in the old partitions.
-        """
+        """Return the next request to move documents; None if none is known to be left."""
         assert snapshot.record is not None
         if self._layout != snapshot.record.layout:
             self._layout, self._cursors, self._empty = snapshot.record.layout, {}, frozenset()

@@ -68,10 +68,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 
 
 class Question(Struct, frozen=True):
-    """A request to one of the servers over which shared data is spread.
-
-    `place` is a partition of that data, or None for the cluster's own store.
-    """
+    """A request to the partition `place`, or with None to the cluster's own store."""
 
     place: Place | None
     request: ServerRequest
@@ -87,10 +84,7 @@ Dialogue: TypeAlias = Generator[Sequence[Question], Sequence[Reply], _T]
 
 
 def concerns_partitions(request: Request) -> bool:
-    """True if a request may need more servers than the cluster's own store.
-
-    Shared data can be split into partitions, each of which may be on another server.
-    """
+    """True if a request may need the partitions, and not only the cluster's own store."""
     if isinstance(request, Commit):
         return bool(request.partitions)
     return isinstance(request, _OF_PARTITIONS)
@@ -146,12 +140,7 @@ def latest_placing(known: ClusterRecord | None, record: ClusterRecord) -> Cluste
 def execute_dialogue(
     request: Request, record: ClusterRecord | None, answer: Callable[[Question], Reply]
 ) -> Reply:
-    """Carry out a request on the store and the partitions of shared data, without waiting.
-
-    This suits servers that are simulated in memory. `answer` replies at once to each request for a
-    single server, and `record` is the newest known cluster record. The result is the reply to the
-    whole request.
-    """
+    """Carry out a `dialogue` with servers in memory, for which `answer` replies at once."""
     asking = dialogue(request, record)
     replies: Sequence[Reply] | None = None
     while True:
@@ -179,10 +168,7 @@ def _ask(place: Place | None, request: ServerRequest) -> Dialogue[Reply]:
 
 
 def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
-    """Write documents to the partition of shared data that holds their keys.
-
-    The write is repeated with a newer cluster record if the data was partitioned anew meanwhile.
-    """
+    """Write documents to their partition, and again if the layout has changed meanwhile."""
     renewed: int | None = None  # the layout for which a refusal has been looked into
     copied = set[int]()  # changes whose documents were copied
     while not record.is_closed:
@@ -207,11 +193,7 @@ def _write(request: Write, record: ClusterRecord) -> Dialogue[Reply]:
 
 
 def _common_place(request: Write, layout: Layout) -> Place | Scattered | None:
-    """Return the partition that holds all keys of a write; `Scattered` if there are several.
-
-    `layout` says how the shared data is divided into partitions. The result is None if the data is
-    not partitioned, and so is in the cluster's own store.
-    """
+    """Return the one partition of a write's keys, or else `Scattered`; None without partitions."""
     places: dict[Place | None, str] = {}  # -> the first key there
     for change in request.changes:
         places.setdefault(layout.place_of(change.key), change.key)
@@ -326,29 +308,19 @@ class _Position(Struct, frozen=True):
 
 
 def _first_places(layout: Layout, first: int = 0) -> _Position:
-    """Return the starting cursors for scanning a group of partitions, from number `first` on.
-
-    `layout` says how the shared data is divided into partitions.
-    """
+    """Return the starting cursors for scanning a group of partitions, from number `first` on."""
     at = _Position(layout, first, ())
     return replace(at, cursors=(_START,) * len(at.places))
 
 
 def is_elsewhere(cursor: str, following: str) -> bool:
-    """True if a scan of shared data has moved on to other partitions between two cursors.
-
-    `following` is the cursor that the scan has returned after `cursor`.
-    """
+    """True if a scan has moved on to other partitions between `cursor` and the `following` one."""
     where = cursor.partition(":")[0]
     return where.startswith(_NAMES_PLACE) and where != following.partition(":")[0]
 
 
 def _position(cursor: str, first: Layout, record: ClusterRecord) -> _Position:
-    """Decode the cursor of a scan of shared data into its partitions and the position in each.
-
-    A layout is one division of the data into partitions. A new scan begins with the layout `first`;
-    `record` has the layouts that a cursor can name.
-    """
+    """Decode a scan's cursor by the layouts in `record`; a new scan begins with `first`."""
     if cursor == _START:
         return _first_places(first)
     if not cursor.startswith(_NAMES_PLACE):
@@ -427,12 +399,7 @@ def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
 def _read_pages(
     request: MoveDocuments, earlier: Layout
 ) -> Dialogue[tuple[list[_Page], Reply | None]]:
-    """Read some documents from each old partition; also return a failed reply, if any.
-
-    The shared data is being moved to new partitions, and `earlier` is its previous division. The
-    first part of the result has a batch, with its next cursor, for each piece of a collection whose
-    server answered.
-    """
+    """Return a page from each part of the `earlier` layout that answers, and any failed reply."""
     sources = [(name, *_part_of(name, earlier)) for name, _ in request.parts]
     replies = yield [
         Question(place, Scan(collection, cursor, request.count, expired=True))
@@ -447,11 +414,7 @@ def _read_pages(
 
 
 def _copy_all(pages: Sequence[_Page], layout: Layout) -> Dialogue[set[tuple[str, str]]]:
-    """Copy documents to their new partitions, and return those that are now safely there.
-
-    `pages` were read from the old partitions, and `layout` is the new division of the data. The
-    result has the collection and key of each copy that the replicas have confirmed.
-    """
+    """Copy documents to the new `layout`; return the collection and key of each durable copy."""
     copies: dict[tuple[str, Place | None], list[tuple[str, StoredDocument | None]]] = {}
     for page in pages:
         for key, stored in page.found.documents:
@@ -474,11 +437,7 @@ def _copy_all(pages: Sequence[_Page], layout: Layout) -> Dialogue[set[tuple[str,
 
 
 def _part_of(name: str, layout: Layout) -> tuple[str, Place | None]:
-    """Split a name such as "users 3" into a collection of shared data and its partition.
-
-    `layout` is the division of the data into partitions that the number refers to. The partition is
-    None if the collection is not partitioned.
-    """
+    """Split a name such as "users 3" into a collection and its partition, if it has one."""
     collection, partition = split_part_name(name)
     return collection, None if partition is None else Place(layout, partition)
 
@@ -564,13 +523,7 @@ def _read_partitions(snapshot: Snapshot, record: ClusterRecord) -> Dialogue[Snap
 
 
 def _read_unmoved(snapshot: Snapshot, earlier: Layout) -> Dialogue[dict[str, int] | None]:
-    """Count the documents that have not yet moved out of the old partitions of the shared data.
-
-    `earlier` is the division of the data from before the number of partitions changed.
-
-    Returns:
-        The count for each part of a collection, by the part's name; None if a server is silent.
-    """
+    """Count the documents left in each part of the `earlier` layout; None if a server is silent."""
     if earlier.is_own_store:
         return {name: sum(view.counts.values()) for name, view in snapshot.collections.items()}
     replies = yield [Question(place, ReadSnapshot()) for place in earlier.places]
@@ -595,10 +548,7 @@ def _is_current(reply: Reply, record: ClusterRecord) -> bool:
 
 
 def _exclude(request: Exclude) -> Dialogue[Reply]:
-    """Carry out a request to remove a member, and tell the servers of shared data about it.
-
-    The reply is a success only once every one of these servers refuses the member's writes.
-    """
+    """Exclude a member, and succeed only once every partition refuses its writes."""
     reply = yield from _ask(None, request)
     if not isinstance(reply, Done | NotMember):
         return reply
@@ -666,11 +616,7 @@ def _announce(request: SetRepartition) -> Dialogue[Reply]:
 
 
 def _resolve(request: Resolve) -> Dialogue[Reply]:
-    """Retry, skip or delete documents that failed to convert, as an operator has decided.
-
-    The request goes to the partitions of shared data that hold them, and then to the cluster's own
-    store for its history.
-    """
+    """Send a decision about parked documents to their partitions, then to the store's history."""
     view = yield from _ask(None, ReadRecord())
     record = view.record if isinstance(view, View) else None
     if isinstance(view, View) and record is not None and record.repartition is not None:

@@ -45,11 +45,7 @@ class CollectionProgress(Struct, frozen=True):
 
 
 def format_version(scheme: str, format_: str) -> Version | None:
-    """Parse the format stored with a document as a version; None if that is not possible.
-
-    A format of shared data is named by the version that introduced it. `scheme` is the cluster's
-    rule for parsing versions, as the cluster record stores it.
-    """
+    """Parse a document's format as the version that introduced it; None if that is impossible."""
     try:
         return parse_scheme(scheme).parse(format_)
     except ConfigError:
@@ -57,21 +53,14 @@ def format_version(scheme: str, format_: str) -> Version | None:
 
 
 def target_format(formats: Iterable[Version], acting: Version) -> str:
-    """Return the newest of the formats that is not above the acting version; "" if none is.
-
-    A format of shared data is named by the version that introduced it. The result is the format to
-    which documents are converted.
-    """
+    """Return the newest of the formats that is not above the acting version; "" if none is."""
     fitting = [version for version in formats if version <= acting]
     newest = max(fitting, key=lambda version: (version, version.text), default=None)
     return newest.text if newest is not None else ""
 
 
 def conversion_progress(snapshot: Snapshot, now_ms: int) -> list[CollectionProgress]:
-    """Return how far each collection of shared data is converted to the acting version's formats.
-
-    Empty collections are left out. `now_ms` is the time on the store's clock.
-    """
+    """Return how far each collection with documents is converted for the acting version."""
     record = snapshot.record
     if record is None or record.acting is None:
         return []
@@ -113,10 +102,7 @@ def _progress(
 
 
 class HookProgress(Struct, frozen=True):
-    """The progress of a hook.
-
-    `remaining_s` is an estimate, or None if it is unknown.
-    """
+    """The progress of a hook. `remaining_s` is an estimate, or None if it is unknown."""
 
     state: HookState
     remaining_s: float | None
@@ -213,21 +199,14 @@ def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[s
 
 
 def hook_versions(member: Member, phase: str) -> frozenset[Version]:
-    """Return the versions for which a member has hooks.
-
-    `phase` selects those that run before the acting version rises, or the migrations after it.
-    """
+    """Return the versions for which a member has hooks in this phase."""
     if has_command(member, phase):  # a member that is away reports a new version, but no hooks
         return frozenset((member.installed,))
     return frozenset(member.steps.get(phase, ()))
 
 
 def has_command(member: Member, phase: str) -> bool:
-    """True if the member is an agent with a command to run once per upgrade, in this phase.
-
-    `phase` is either before or after the acting version rises. Unlike a program's own functions for
-    these phases, such a command applies to every version.
-    """
+    """True if the member is an agent with a hook command, which runs for every version."""
     return HookPhase(phase).command in member.steps
 
 
@@ -246,10 +225,7 @@ def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
 
 
 def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
-    """Return the progress of every due hook that has begun.
-
-    `now_ms` is the time on the store's clock.
-    """
+    """Return the progress of every due hook that has begun, at the store's time `now_ms`."""
     due = _begun_hooks(snapshot)
     return [
         HookProgress(hook, _remaining_s(hook, now_ms))

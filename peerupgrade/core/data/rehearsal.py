@@ -11,10 +11,7 @@ _TRIPS = 2  # a conversion reads and writes each document
 
 
 class Failure(Struct, frozen=True):
-    """A document that failed in a dry run of converting shared data to another format.
-
-    Either it could not be converted, or it differed from the original after being converted back.
-    """
+    """A document that a dry run could not convert, or that differed after being converted back."""
 
     key: str
     format: str
@@ -63,10 +60,7 @@ class Rehearsal:
 
     @property
     def estimated_s(self) -> float | None:
-        """The estimated seconds to convert the whole collection at full speed.
-
-        The estimate is based on the dry run's sample, and is None if nothing was measured.
-        """
+        """The seconds to convert all at full speed, judged by the sample; None without one."""
         if not self.to_convert:
             return 0.0
         if not self.sampled:

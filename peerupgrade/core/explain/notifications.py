@@ -106,10 +106,7 @@ def _begins_rollback(entry: Mapping[str, str]) -> bool:
 
 
 def _is_same_master(entry: Mapping[str, str], earlier: Mapping[str, str]) -> bool:
-    """True if two history entries show the same node being elected master twice in a short time.
-
-    That happens while no other node can take over.
-    """
+    """True if the same node was elected twice in a short time, as when no other can take over."""
     return (
         entry["kind"] == earlier["kind"] == HistoryKind.MASTER
         and entry["by"] == earlier["by"]
@@ -155,10 +152,7 @@ def new_blockers(
 
 
 def ended_blockers(blockers: Iterable[Blocker], notified: Notified) -> set[str]:
-    """Return the keys in `notified` of blockers that have ended.
-
-    Removing these keys lets operators be notified again if the blockers return.
-    """
+    """Return the keys in `notified` of ended blockers, so that they can be notified again."""
     gone = notified.keys() - _waiting(blockers).keys() - {POSITION}
     return {key for key in gone if not key.startswith(_FAILED)}
 

@@ -52,10 +52,7 @@ class RaiseTimeline(Struct, frozen=True, kw_only=True):
 
 @dataclass(slots=True)
 class RaiseWatch:
-    """Measures the phases of each raise of the acting version.
-
-    This works only on the master, because other nodes do not hear of the members' changes.
-    """
+    """Measures the phases of each raise on the master, which alone hears of members' changes."""
 
     _floor: ClusterRecord | None = None  # the record that began the raise
     _began_s: float = 0.0
@@ -66,11 +63,7 @@ class RaiseWatch:
     _confirmed_s: dict[str, float] = field(default_factory=dict)
 
     def record_changed(self, now_s: float, record: ClusterRecord) -> RaiseTimeline | None:
-        """Follow a rise of the acting version through a new cluster record, noting the times.
-
-        The result is the timeline of that rise once all members have confirmed it, and otherwise
-        None.
-        """
+        """Note the times of a raise, and return its timeline once all members have confirmed."""
         floor = self._floor
         if record.is_raising:
             if floor is None or record.floor_revision != floor.floor_revision:

@@ -9,10 +9,7 @@ from peerupgrade.core.model.names import join_names, sort_naturally
 
 
 def releases_text(members: Iterable[Member]) -> tuple[str, bool]:
-    """Return a text on which members run which release of peerupgrade, and a flag.
-
-    The flag is true if they do not all run the same release.
-    """
+    """Return which members run which release of peerupgrade, and whether the releases differ."""
     releases: dict[str, list[str]] = {}
     by_name = {member.id: member for member in members}
     for member in map(by_name.__getitem__, sort_naturally(by_name)):

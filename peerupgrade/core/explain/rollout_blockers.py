@@ -173,11 +173,7 @@ def _responds(member: Member, liveness: Liveness) -> bool:
 
 
 def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
-    """Return a blocker, marked as overdue if the node `name` has long been silent.
-
-    `step` is the blocker about the current step of that node's upgrade. A node that has reported
-    nothing for a long time may be dead, or cut off from the store.
-    """
+    """Mark the blocker of a step as overdue if its node has long been silent, and may be dead."""
     is_silent = 0 < step.since_ms <= now_ms - _SILENT_MS and step.in_progress
     return reasons.silent(step, name) if is_silent else step
 
@@ -322,10 +318,7 @@ def _with_outage(
 def _failing_after_upgrade(
     snapshot: Snapshot, rollout: Rollout, liveness: Liveness
 ) -> list[Member]:
-    """Return the upgraded members that are unhealthy or unreachable at this moment.
-
-    Resuming the rollout would not help while there are any.
-    """
+    """Return the upgraded members that are unhealthy or unreachable, so a resume cannot help."""
     troubled = names_in_doubt(snapshot).union(liveness.unreachable, blamed_members(snapshot))
     if not rollout.phase.goes_forward or not troubled:
         return []

@@ -90,11 +90,7 @@ class StepTimes:
             steps.append((what, now_s))
 
     def add_to(self, request: Request) -> Request:
-        """Return the request, with step durations added if it records the end of node upgrades.
-
-        The durations of steps such as drain and install become part of the request's text for the
-        cluster's history. Any other request to the store is returned unchanged.
-        """
+        """Return the request, with the steps' durations for the history if it ends any turns."""
         if not isinstance(request, Commit) or request.kind != DecisionKind.TURN_ENDED:
             return request
         took = [self._took(name) for name in _names(request.inputs, ":") if name in self._begun]

@@ -96,15 +96,9 @@ class Detector:
         self._due_s = now + self.rng.uniform(0.0, self.interval_s)
 
     def next_action(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
-        """Decide which node to ping, or to suspect of having failed, now that the timer has fired.
+        """Decide which node to ping or to suspect now; None if there are no other nodes.
 
-        Args:
-            now: The time on the node's clock.
-            others: All other nodes that have not failed or left, sorted by name as a ring that
-                begins after this node's name.
-
-        Returns:
-            The target and what to do about it; None if there are no other nodes.
+        `others` is the ring of `Roster.others`.
         """
         self._check_own_delay(now)
         probe = self._probe
@@ -216,10 +210,7 @@ class Detector:
         self._suspects.pop(node_id, None)
 
     def failed(self, now: float) -> list[str]:
-        """Return the suspected nodes that have not proved in time that they are alive.
-
-        They now count as failed, and are no longer suspected, so each is returned only once.
-        """
+        """Return the suspects that have not proved in time that they are alive, each only once."""
         self._check_own_delay(now)
         over = [node_id for node_id, until_s in self._suspects.items() if until_s <= now + _EARLY_S]
         for node_id in over:

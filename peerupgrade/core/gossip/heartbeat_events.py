@@ -10,10 +10,7 @@ from peerupgrade.core.model.events import EventName
 
 
 def node_events(before: Heartbeat | None, after: Heartbeat) -> list[Emit]:
-    """Return the log events for news about another node, such as that it has failed.
-
-    `before` is None if the node was unknown.
-    """
+    """Return the log events for news about another node; `before` is None if it was unknown."""
     name, installed = after.id, f"installed {after.installed}"
     if before is None:
         sentence = f"This node has discovered {name}, which has {after.installed} installed."

@@ -115,10 +115,7 @@ class Gossip:
     # --- this node --------------------------------------------------------------------------------
 
     def update_own(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Spread a changed state of this node to the other nodes by gossip.
-
-        `heartbeat` is that state. Its sequence number, `number`, is assigned by this method.
-        """
+        """Give this node's changed heartbeat its `number`, and spread it."""
         before = self.me
         incarnation, number = heartbeat.incarnation, 1
         is_new_start = before is None or incarnation > before.incarnation
@@ -231,21 +228,14 @@ class Gossip:
         ]
 
     def ask_peers(self, node_id: str) -> list[Effect]:
-        """Ask the nodes at the configured gossip addresses for their cluster record.
-
-        A node does this before the store has admitted it.
-        """
+        """Ask the configured gossip addresses for their cluster record, before the admission."""
         question = Table(node_id, Digest(), (), None, self.config.address)
         return [SendPacket(to, question) for to in self.config.join if to != self.config.address]
 
     # --- records ----------------------------------------------------------------------------------
 
     def record_applied(self, now: float, record: ClusterRecord, *, master: bool) -> list[Effect]:
-        """Note that the node has applied a newer cluster record.
-
-        `master` says that this node wrote the record to the store. In that case it later spreads
-        the record by gossip, in addition to the store's broadcast.
-        """
+        """Note a newly applied cluster record. If this node wrote it, gossip spreads it later."""
         self.record, self._record_s = record, now
         if not master or self.me is None:
             return []
@@ -281,11 +271,7 @@ class Gossip:
         return [self.timers.set(Timer.RECORD_RELAY, due_s + _HEARD_DELAY_S)]
 
     def relay_record(self, now: float, packet: Packet) -> list[Effect]:
-        """Forward the cluster record in a gossip packet to other nodes.
-
-        Call this if the record was new to this node, because other nodes then probably lack it,
-        too.
-        """
+        """Forward a cluster record that was new to this node, since others probably lack it."""
         if not isinstance(packet, Update) or packet.record is None or self.me is None:
             return []
         self._queue.add_record(packet.record)
@@ -330,12 +316,7 @@ class Gossip:
     def introduce_members(
         self, now: float, members: Mapping[str, Member], unverified_since_ms: int = 0
     ) -> list[Effect]:
-        """Contact some members that the store lists, but that this node does not know by gossip.
-
-        Only the master does this, with the members from its copy of the store's state. A member is
-        ignored if its entry is older than `unverified_since_ms`, when the store was last found to
-        have restarted or been replaced. Its address may belong to another cluster.
-        """
+        """Let the master contact some of the members that `Discovery.unknown_members` finds."""
         if self.me is None:
             return []
         unknown, silent = self.discovery.unknown_members(
@@ -451,10 +432,7 @@ class Gossip:
     def _apply_heartbeats(
         self, now: float, news: Iterable[Heartbeat], *, spreads: bool
     ) -> list[Effect]:
-        """Update what this node knows of other nodes from their gossiped states (heartbeats).
-
-        With `spreads`, the states that were new to this node are also queued for forwarding.
-        """
+        """Update the roster and, with `spreads`, queue the new heartbeats for forwarding."""
         effects: list[Effect] = []
         heartbeats, own_id = self.roster.heartbeats, self._id
         for heartbeat in news:
@@ -505,10 +483,7 @@ class Gossip:
         return self._overrule(now, heartbeat)
 
     def _overrule(self, now: float, heartbeat: Heartbeat) -> list[Effect]:
-        """Overrule `heartbeat`, false gossip about this node, by sending the true state to all.
-
-        The state gets a higher sequence number than `heartbeat`, so every node takes it as newer.
-        """
+        """Overrule false gossip about this node by sending all nodes a higher-numbered state."""
         assert self.me is not None
         incarnation, number = heartbeat.incarnation, heartbeat.number + 1
         self.me = replace(self.me, incarnation=incarnation, number=number)
@@ -669,10 +644,7 @@ class Gossip:
 
 
 def newer_record_in(packet: Packet, known: ClusterRecord | None) -> ClusterRecord | None:
-    """Return the cluster record in a gossip packet, if it is newer than the known one.
-
-    The result is None otherwise, and also if `known` is None or belongs to another cluster.
-    """
+    """Return a packet's record if it is a newer one of the `known` cluster; otherwise None."""
     record = packet.record if isinstance(packet, (Update, Table)) else None
     if record is None or known is None or record.generation != known.generation:
         return None

@@ -24,11 +24,7 @@ class PingRelay:
         return self._last_sequence
 
     def take(self, sequence: int) -> tuple[str, int] | None:
-        """Remove and return the address and ping number of the node that asked for this ping.
-
-        `sequence` is the number of a ping that this node has sent on that node's behalf, and that
-        was answered. The result is None if the ping is unknown.
-        """
+        """Remove and return who asked for a relayed ping, and its number there; None if unknown."""
         return self._requests.pop(sequence, None)
 
 

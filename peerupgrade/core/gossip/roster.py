@@ -111,20 +111,14 @@ class Roster:
         self._replace(node_id, self.heartbeats.get(node_id), None)
 
     def after(self, node_id: str, until: str) -> tuple[str, ...]:
-        """Return the names that sort after `node_id`, up to and including `until`.
-
-        The names form a ring, so the first follows the last. Nodes that failed or left are omitted.
-        """
+        """Return the present nodes after `node_id` in the ring of names, ending with `until`."""
         first, last = bisect_right(self.present, node_id), bisect_right(self.present, until)
         if first <= last and node_id < until:
             return self.present[first:last]
         return self.present[first:] + self.present[:last]
 
     def others(self, node_id: str) -> Others:
-        """Return the names of all nodes except `node_id` that have not failed or left.
-
-        They are sorted as a ring that begins with the name after `node_id`.
-        """
+        """Return all other present nodes, as a ring of names that begins after `node_id`."""
         at = bisect_left(self.present, node_id)
         here = at < len(self.present) and self.present[at] == node_id
         return Others(self.present, at + here, len(self.present) - here)

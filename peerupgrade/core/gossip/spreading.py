@@ -47,10 +47,7 @@ class Queue:
         return Queue(dict(self._copies), self._record, self._record_copies)
 
     def add(self, node_id: str, others: int) -> None:
-        """Queue a node's state for forwarding by gossip; `others` is how many could receive it.
-
-        The state is sent a fixed number of times, or fewer in a cluster with fewer receivers.
-        """
+        """Queue a node's heartbeat to be sent `COPIES` times, or once for each of the `others`."""
         self._copies[node_id] = min(COPIES, others)
 
     def add_record(self, record: ClusterRecord) -> None:
@@ -58,14 +55,9 @@ class Queue:
         self._record, self._record_copies = record, COPIES
 
     def take(self, times: int) -> tuple[list[str], ClusterRecord | None]:
-        """Take the news for the next gossip packet, the least forwarded first.
+        """Take the least forwarded news for a packet that goes to `times` nodes.
 
-        Args:
-            times: The number of nodes that the packet is sent to.
-
-        Returns:
-            The names of the nodes whose states to include, and the cluster record if it is to be
-                included too (otherwise None).
+        The result has the names of the heartbeats to include, and the cluster record or None.
         """
         first = sorted(self._copies, key=self._copies.__getitem__, reverse=True)[:NEWS_MAX]
         self.count_sent(first, times)
@@ -74,10 +66,7 @@ class Queue:
         return first, record
 
     def count_sent(self, node_ids: Sequence[str], times: int = 1) -> None:
-        """Count that the gossiped states of these nodes were each sent `times` more times.
-
-        A state leaves the queue once it has been sent often enough.
-        """
+        """Count `times` more copies of these heartbeats, and drop those sent often enough."""
         for node_id in node_ids:
             left = self._copies.get(node_id, 0) - times
             if left > 0:
@@ -86,11 +75,7 @@ class Queue:
                 self._copies.pop(node_id, None)
 
     def next_heartbeats(self) -> list[str]:
-        """Return the names of the nodes whose queued states should go into the next packet.
-
-        The packet is one that is sent anyway, such as a ping. If not all states fit, those that
-        were sent least often are chosen.
-        """
+        """Return the names of the least sent heartbeats that fit into a ping or its answer."""
         if len(self._copies) <= NEWS_MAX:
             return list(self._copies)
         return sorted(self._copies, key=self._copies.__getitem__, reverse=True)[:NEWS_MAX]

@@ -84,10 +84,7 @@ class GossipView(Struct, frozen=True):
 
 
 def observe(observer: str, gossip: Gossip, now: float) -> GossipView:
-    """Return a read-only view of which nodes answer pings, as the node `observer` sees it.
-
-    `gossip` is the part of that node that does the pinging, and `now` is the time on its own clock.
-    """
+    """Return a read-only view of which nodes answer pings, as the node `observer` sees it."""
     sightings = _Sightings(dict(gossip.roster.heartbeats), dict(gossip.detector.contacts), now)
     return GossipView(observer, gossip.config.address, sightings, gossip.roster.not_alive)
 

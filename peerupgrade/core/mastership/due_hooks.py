@@ -44,31 +44,21 @@ class DueHooks:
         return [] if running is None else [StopHooks()]
 
     def succeed(self, job: Job) -> bool:
-        """Note that the hooks of `job` have succeeded.
-
-        The result is False, and nothing is noted, if this node is no longer running that job.
-        """
+        """Note that the hooks of `job` have succeeded; return False if it is no longer running."""
         if job != self._running:
             return False
         self._running, self.finished, self.failure = None, job, ""
         return True
 
     def fail(self, job: Job, error: str) -> bool:
-        """Note that a hook of `job` has failed.
-
-        The result is False, and nothing is noted, if this node is no longer running that job.
-        """
+        """Note that a hook of `job` has failed; return False if it is no longer running."""
         if job != self._running:
             return False
         self._running, self.failure = None, error
         return True
 
     def reconcile(self, snapshot: Snapshot, now_ms: int, epoch: int, token: str) -> list[Effect]:
-        """Start the hooks that are due, and stop those no longer due.
-
-        This master's number (`epoch`) and the `token` of its lock are passed on, so that the store
-        refuses to save the hooks' progress once another node is master.
-        """
+        """Start the hooks that are due, and stop those no longer due."""
         record = snapshot.record if snapshot.verified else None
         if record is not None and record.job != self.finished:
             self.finished = None  # after a downgrade, the same job is due again

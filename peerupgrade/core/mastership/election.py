@@ -107,10 +107,7 @@ class ElectionPhase(StrEnum):
 
 @dataclass(slots=True)
 class Mastership:
-    """One node's part in the election of the master.
-
-    `epoch` is 0 unless this node is the master.
-    """
+    """One node's part in the election of the master. `epoch` is 0 unless it is the master."""
 
     node_id: str
     servers: int
@@ -149,10 +146,7 @@ class Mastership:
 
     @property
     def round(self) -> int:
-        """The number of this node's latest request to the servers that hold the master's lock.
-
-        Replies carry the number, so that those to earlier requests can be ignored.
-        """
+        """The number of the latest request to the lock servers; earlier replies are ignored."""
         return self._round
 
     # --- becoming master --------------------------------------------------------------------------
@@ -188,10 +182,7 @@ class Mastership:
         return []
 
     def receive_release(self, now: float, successor: str = "") -> list[Effect]:
-        """Try to become master now, because the previous one has released its lock.
-
-        If that master has named another node as its `successor`, that node gets a head start.
-        """
+        """Try to get the lock that was just released, but give a named successor a head start."""
         is_named, wait_s = successor == self.node_id, 0.0
         if successor and not is_named:
             self._names_none_until_s, wait_s = now + _SUCCESSOR_PAUSE_S, self.ttl_s / 10
@@ -211,10 +202,7 @@ class Mastership:
         return self._call_all(AcquireLock(self.token, self._ttl_ms))
 
     def lock_replied(self, now: float, server: int, round_: int, reply: LockReply) -> list[Effect]:
-        """Count one lock server's reply to a request to take or extend the master's lock.
-
-        The node acts as soon as it is clear whether a majority has granted the request.
-        """
+        """Count one lock server's reply, and act as soon as the majority is clear."""
         self.epoch_known = max(self.epoch_known, reply.epoch)
         if round_ != self._round:
             return []
@@ -229,11 +217,7 @@ class Mastership:
         return []
 
     def claim_replied(self, now: float, reply: Reply) -> list[Effect]:
-        """Become master if the store has assigned an epoch while the lock is still valid.
-
-        The epoch is a number that grows with each new master, so that the store can refuse the
-        writes of earlier ones.
-        """
+        """Become master if the store has assigned an epoch while the lock is still valid."""
         if self.phase is not ElectionPhase.CLAIMING:
             return []
         if not isinstance(reply, Claimed) or self._is_expiring(now):
@@ -249,10 +233,7 @@ class Mastership:
     # --- remaining master -------------------------------------------------------------------------
 
     def extend(self, now: float) -> list[Effect]:
-        """Extend the lock by which this node is master, or is about to be.
-
-        The store then broadcasts a heartbeat, which tells the other nodes that the master is alive.
-        """
+        """Extend the master's lock, which also makes the store broadcast the master's heartbeat."""
         if not self._has_lock:
             return []
         self._started_s = now

@@ -261,11 +261,7 @@ class Master:
         return self.decide(now) if self.snapshot is not None else []
 
     def receive_heartbeat(self, now: float, heartbeat: MasterHeartbeat) -> list[Effect]:
-        """Read the store again if the master's copy of its state has missed a change.
-
-        The store broadcasts a heartbeat with its revision numbers whenever the master extends its
-        lock. Higher numbers than in the copy reveal the missed change.
-        """
+        """Read the store again if the heartbeat's revisions show that a change was missed."""
         if self.snapshot is None or self._pending is not None:
             return []
         record = self.snapshot.record

@@ -22,11 +22,7 @@ _LEVEL = 2  # masters below this protocol level do not understand direct acknowl
 
 
 class Announcement(Struct, frozen=True):
-    """This member's acknowledgement that the acting version is about to rise.
-
-    The master announces the rise in a cluster record. To save time, the member acknowledges that
-    record without first writing it to disk.
-    """
+    """This member's acknowledgement of an announced raise, sent without waiting for the disk."""
 
     revision: int  # the revision of the record that announced the raise
     epoch: int
@@ -37,11 +33,7 @@ class Announcement(Struct, frozen=True):
         return record.revision == self.revision and record.epoch == self.epoch
 
     def is_overdue(self, now_s: float) -> bool:
-        """True if an announced rise of the acting version is taking longer than usual.
-
-        The node should then write the announcing cluster record to disk, which it had put off to
-        save time.
-        """
+        """True if an announced raise takes so long that its record should be saved after all."""
         return now_s >= self.at_s + _USUAL_S  # mutant: R19c
 
 

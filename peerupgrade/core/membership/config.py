@@ -21,10 +21,7 @@ class _OwnProfile(Profile, frozen=True, kw_only=True):
 
 
 class NodeConfig(_OwnProfile, frozen=True):
-    """The configuration of a node: its name, its versions, its lease and its program's features.
-
-    With `lease_s` 0, the node has no lease, and keeps operating however long the store is down.
-    """
+    """The configuration of a node: its name, its versions, its lease and its program's features."""
 
     id: str
     installed: Version

@@ -106,10 +106,7 @@ class Follower:
         return self._own.disk.save(replace(self._own.disk.newest, turn_progress=progress))
 
     def saved(self, now: float, state: PersistedState) -> list[Effect]:
-        """Continue after the node's state was saved: switch versions if due, and tell the store.
-
-        Nothing happens if a newer state is being saved by now.
-        """
+        """Switch if that is due and tell the store, unless a newer state is being saved by now."""
         own = self._own
         if state != own.disk.wanted:
             return []
@@ -130,10 +127,7 @@ class Follower:
         return [Emit(EventName.DISK_FAILED, error, sentence), retry, *self.request_next(now)]
 
     def save_known_record(self) -> list[Effect]:
-        """Save the cluster record last read from the store, if it is newer than the one on disk.
-
-        Nothing is saved while the store may have lost writes.
-        """
+        """Save the record last read from the store if it is newer, and the store is verified."""
         view = self._own.view
         known = view.record if view is not None and view.verified else None
         return self.save_record(known) if known is not None else []
@@ -229,10 +223,7 @@ class Follower:
         return own.switch.behave(probation.version if probation is not None else None)
 
     def prepare_unconfirmed(self) -> list[Effect]:
-        """Switch the program to the last known acting version while the store is unavailable.
-
-        This lets the program run before the store has admitted the node.
-        """
+        """Let the program run at the last known acting version while the store is unavailable."""
         own = self._own
         record, last = (own.persisted_state.record or own.peer_record, own.switch.last)
         is_waiting = own.store_failed_s is not None or own.relies_on_peer_record
@@ -245,10 +236,7 @@ class Follower:
         return [own.switch.begin_switch(own.now_s, record.acting)]
 
     def switched(self, now: float, attempt: int) -> list[Effect]:
-        """Operate at the new acting version, because the program's callbacks for it have succeeded.
-
-        Results of earlier switches are ignored.
-        """
+        """Operate at the new acting version once the callbacks of the latest switch succeed."""
         own = self._own
         if not own.switch.is_current(attempt):
             return []
@@ -272,10 +260,7 @@ class Follower:
         return effects + self.adopt_acting_version() + self.request_next(now)
 
     def switch_failed(self, now: float, attempt: int, error: str) -> list[Effect]:
-        """Handle a failure of the program's callbacks for a new acting version.
-
-        The node keeps its previous version, reports the error, and schedules another attempt.
-        """
+        """Keep the previous version, report the callbacks' error, and schedule another attempt."""
         own = self._own
         if not own.switch.is_current(attempt):
             return []
@@ -295,11 +280,7 @@ class Follower:
         return self.prepare_unconfirmed() + self.adopt_acting_version() + self.request_next(now)
 
     def drained(self, now: float, attempt: int) -> list[Effect]:
-        """Confirm the new acting version to the store, because all earlier operations have ended.
-
-        These are the program's operations that began under the previous version (R15). Nothing
-        happens unless `attempt` is the number of the latest switch of versions.
-        """
+        """Confirm the latest switch, now that the operations from before it have ended (R15)."""
         return self.request_next(now) if self._own.switch.end_drain(attempt) else []
 
     def still_running(self, now: float, attempt: int, operation: str) -> list[Effect]:

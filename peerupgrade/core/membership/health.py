@@ -92,10 +92,7 @@ class Prober:
 
     @property
     def wait_s(self) -> float | None:
-        """Seconds that the program may take to become healthy after its upgrade.
-
-        The result is None if its health is not monitored.
-        """
+        """Seconds that the program may take to become healthy; None if it is not monitored."""
         sources = [
             source.wait_s for source in (self.probing, self.supervision) if source is not None
         ]
@@ -135,10 +132,7 @@ class Prober:
         return [RunProbes(self._call)]
 
     def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
-        """Record the result of a health probe of the program; `error` is "" if it succeeded.
-
-        Answers to earlier probes are ignored.
-        """
+        """Record the result of the latest health probe; `error` is "" if it succeeded."""
         probing = self.probing
         # mutant: health late
         if probing is None or self.membership.health is None or call != self._call:
@@ -276,10 +270,7 @@ class Prober:
     # --- checks -----------------------------------------------------------------------------------
 
     def judged(self, now: float, state: HealthState, note: str) -> list[Effect]:
-        """Record the health that the checks of a rollout have found after this node's upgrade.
-
-        `note` says why the program is not healthy.
-        """
+        """Record the health that a rollout's checks have found; `note` says what is wrong."""
         self._judged = (state, note)
         if self.membership.health is None:  # nothing else tells whether the program is healthy
             self.membership.health = Health(HealthState.HEALTHY)

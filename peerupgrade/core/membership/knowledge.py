@@ -113,10 +113,7 @@ class Membership:
 
     @property
     def provisional(self) -> Version | None:
-        """The next acting version, if its behaviour is already on provisionally; otherwise None.
-
-        That is so during probation.
-        """
+        """The version that is on probation, if its behaviour is on; otherwise None."""
         return self.switch.provisional
 
     @property
@@ -232,10 +229,7 @@ class Membership:
 
     @property
     def newest_incarnation(self) -> int:
-        """The number of this node's latest registration, which may not be on disk yet.
-
-        Other nodes know this start by that number.
-        """
+        """The incarnation by which other nodes know this start, which may not be on disk yet."""
         return self.disk.newest.incarnation
 
     @property
@@ -268,11 +262,7 @@ class Membership:
 
     @property
     def origin(self) -> Origin | None:
-        """The identity and acting version with which this node labels its writes to shared data.
-
-        The store refuses a write if the node is no longer that member, or if the acting version has
-        changed (R8). The result is None while the node may not write.
-        """
+        """The `Origin` of this node's writes to shared data; None while it may not write (R8)."""
         record, operating = self.persisted_state.record, self.operating
         if not self.registration.registered or operating is None or record is None:
             return None
@@ -288,10 +278,8 @@ class Membership:
     def accepts_record(self, record: ClusterRecord) -> bool:
         """True if this node may use a cluster record without asking the store to confirm it (R24).
 
-        The record must belong to the node's cluster, and must not be one that the store may have
-        lost. After a restart or failover, the store is checked for lost writes, and each record
-        names the latest such check. That must be the check under which the store last confirmed
-        this node's membership.
+        The record must belong to the node's cluster, and name the verification under which the
+        store last confirmed this node. Otherwise the store may have lost it.
         """
         known = self.record
         return (
@@ -321,12 +309,7 @@ class Membership:
 
     @property
     def _is_draining(self) -> bool:
-        """True while the program may still behave in a way that the cluster has moved on from.
-
-        That behaviour belongs to a previous acting version, or to a next version that was turned on
-        provisionally and then taken back. The result stays true until the program has switched, and
-        the operations that began before the switch have ended.
-        """
+        """True until the program has left a previous or withdrawn version in all operations."""
         record = self.persisted_state.record
         probation = record.probation if record is not None else None
         may_be_on = (None, probation.version if probation is not None else None)

@@ -16,10 +16,7 @@ RETURN_S = 3.0  # enough for a new connection, an admission and the callbacks
 
 @dataclass(slots=True)
 class Lease:
-    """A node's lease on its membership: it must stop operating unless it renews in time.
-
-    A duration of 0 means that the node has no lease.
-    """
+    """A node's lease on its membership. With a duration of 0, the node has none."""
 
     duration_s: float
     timers: Timers
@@ -27,17 +24,11 @@ class Lease:
     returns_until_s: float = 0.0  # operations wait for the next admission until then
 
     def renew(self, asked_s: float) -> None:
-        """Extend the membership lease, because the store has confirmed a request of this node.
-
-        The lease counts from `asked_s`, the time at which that request was sent.
-        """
+        """Extend the lease from `asked_s`, when the request that the store confirmed was sent."""
         self.deadline_s = asked_s + self.duration_s
 
     def expect_return(self, now: float) -> None:
-        """Note that the store is expected to admit this node within a few seconds.
-
-        During that time, the program's operations wait for the node instead of failing.
-        """
+        """Let operations wait instead of failing, because an admission is due within seconds."""
         self.returns_until_s = now + RETURN_S
 
     def has_lapsed(self, now: float) -> bool:

@@ -60,10 +60,7 @@ class Persistence:
         return [Persist(state)]
 
     def save_later(self, record: ClusterRecord) -> None:
-        """Keep a cluster record that arrived while the node was writing to disk, to save it next.
-
-        Only the newest such record is kept.
-        """
+        """Keep the newest record that arrives during a write to disk, to save it next."""
         if is_newer(record, self.next_record):
             self.next_record = record
 

@@ -296,11 +296,7 @@ class Registration:
     def last_request(
         self, facts: NodeFacts, generation: str, number: int, *, leave: bool
     ) -> Leave | Report | None:
-        """Return the final request of a stopping node; None if the node is not registered.
-
-        With `leave`, the node leaves the cluster. Otherwise it stays a member, and is marked as
-        away.
-        """
+        """Return the request to leave or to be marked as away; None if it is not registered."""
         if not self.registered:
             return None
         incarnation = facts.saved.incarnation

@@ -28,10 +28,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class Reported(Struct, frozen=True):
-    """The facts that a member reports to the store, such as its versions and its health.
-
-    A node compares what it should report now with what the store has last accepted.
-    """
+    """The facts that a member reports to the store, such as its versions and its health."""
 
     membership: MembershipState
     installed: Version | None = None
@@ -70,13 +67,9 @@ def acknowledged_revision(
 ) -> int:
     """Return the revision of the cluster record that this node should acknowledge.
 
-    The master waits until all members know of four kinds of changes: a coming rise of the acting
-    version (R19), a newer protocol between nodes (R36), a new number of data partitions (R39), and
-    the withdrawal of a version whose behaviour was on provisionally (R37). The node acknowledges
-    the newest of these changes once that change is on its disk. A withdrawal is not acknowledged
-    while `draining` is true, which means that operations of the withdrawn version still run. If
-    there is nothing new to acknowledge, the result is the revision in `reported`, the node's last
-    report.
+    The master waits until all members have saved a new floor (R19), protocol level (R36) or number
+    of partitions (R39), or a withdrawal (R37). The last counts only once the node has ended
+    `draining`. Without such news, the result is the revision that was last `reported`.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
@@ -131,11 +124,7 @@ def reported_health(
 def make_report(
     config: NodeConfig, incarnation: int, generation: str, due: Reported, number: int
 ) -> Report:
-    """Build the request that reports a member's state, `due`, to the store.
-
-    `incarnation` is the number of the member's registration, and `generation` is the id of its
-    cluster. `number` grows with each request.
-    """
+    """Build the request that reports a member's state, `due`, to the store."""
     return Report(
         id=config.id,
         incarnation=incarnation,
@@ -187,11 +176,7 @@ def make_admission(
     health: Health | None,
     process: ProcessReport,
 ) -> Admit:
-    """Build the request with which a node asks to join the cluster.
-
-    `number` is the sequence number of the request. The program's `health` is left out unless the
-    node requires a healthy program before the acting version rises.
-    """
+    """Build the request to join. It has the `health` only if a raise must wait for that."""
     return Admit(
         **_announced(config),
         token=saved.token,
@@ -212,12 +197,7 @@ def make_member(
     member_state: MembershipState,
     due: Reported,
 ) -> Member:
-    """Describe this node as a member, to register it with a store that may have lost it.
-
-    `due` is the state that the node would report now. It supplies the version that the node
-    operates at, its program's health, and the progress of its upgrade. `number` is the sequence
-    number of the request that carries the description.
-    """
+    """Describe this node, in the state `due`, for a store that may have lost its registration."""
     return Member(
         **_announced(config),
         incarnation=saved.incarnation,

@@ -49,11 +49,7 @@ _NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
 class Session:
-    """Keeps a node registered in the store, and its program at the acting version.
-
-    It joins the cluster, renews the node's lease, reports the node's state, and stops the node from
-    serving if its membership ends.
-    """
+    """Keeps a node registered in the store, and its program at the acting version."""
 
     def __init__(self, membership: Membership) -> None:
         self._own, self.follower = membership, Follower(membership)
@@ -122,10 +118,7 @@ class Session:
         return True
 
     def receive_exclusion(self, node_id: str, incarnation: int) -> list[Effect]:
-        """Suspend this node if a broadcast says that it was excluded from the cluster.
-
-        An excluded registration never operates again (S8).
-        """
+        """Suspend this node for good if a broadcast says that it was excluded (S8)."""
         own = self._own
         if (
             node_id != own.config.id
@@ -138,12 +131,7 @@ class Session:
         return effects + self.follower.request_next(own.now_s)
 
     def receive_replacement(self, now: float, node_id: str, incarnation: int) -> list[Effect]:
-        """Handle a broadcast that a newer process has registered under a member's name.
-
-        The broadcast names the member and the number of the replaced registration (`incarnation`).
-        If both are this node's, the node sends the store a report, whose reply shows whether it was
-        really replaced.
-        """
+        """If a broadcast names this incarnation as replaced, ask the store by sending a report."""
         own = self._own
         me = (own.config.id, own.newest_incarnation)
         return (
@@ -239,11 +227,9 @@ class Session:
         return []
 
     def stop(self, now: float, leave: bool) -> list[Effect]:
-        """Stop the node: leave the cluster, or stay registered as away.
+        """Leave the cluster, or stay registered as away.
 
-        With `leave`, the node gives up its membership. A member that is away does not serve, but
-        the cluster still waits for it. During its own upgrade a node never leaves, because the
-        rollout would end without it.
+        During its own turn a node never leaves, because the rollout would end without it.
         """
         own = self._own
         if own.leaves is not None:
@@ -281,11 +267,7 @@ class Session:
     # --- replies ----------------------------------------------------------------------------------
 
     def replied(self, now: float, call: int, reply: Reply, asked_s: float) -> list[Effect]:
-        """Handle the store's reply to this node's pending request, or the request's failure.
-
-        `call` is the number of the answered request; replies to earlier requests are ignored.
-        `asked_s` is when the request was sent; a renewed lease counts from that time.
-        """
+        """Handle the reply to the latest request, which was sent at `asked_s`, or its failure."""
         own = self._own
         request = own.calls.end(call)
         if request is None:
@@ -506,11 +488,7 @@ class Session:
         return own.suspend(NodeState.SUSPENDED, "its registration is gone from the store")
 
     def _excluded(self, reason: str) -> list[Effect]:
-        """Stop serving, because this node was removed ("excluded") from the cluster.
-
-        No operator restarts an ephemeral node. So such a node joins again by itself, as if newly
-        started.
-        """
+        """Stop serving. An ephemeral node then joins anew, because no operator would restart it."""
         own = self._own
         if not own.config.ephemeral or own.leaves is not None:
             return own.suspend(NodeState.EXCLUDED, reason)
@@ -525,10 +503,7 @@ class Session:
         return own.suspend(NodeState.SUSPENDED, reason) + own.disk.begin_new_start()
 
     def _forget_record(self, view: View) -> list[Effect]:
-        """Drop the cluster record on this node's disk, and join the store's cluster afresh.
-
-        An ephemeral node does so if the store has lost the record that the node had saved.
-        """
+        """Let an ephemeral node join afresh, because the store has lost the record it had saved."""
         own = self._own
         known, stored = own.persisted_state.record, view.record
         effects: list[Effect] = []

@@ -124,10 +124,7 @@ class OperatingState:
         return [Drain(Behaviour(self.version, provisional), self.attempt)]
 
     def end_drain(self, attempt: int) -> bool:
-        """Note that the operations that began under the previous version have ended.
-
-        The result is False, and nothing changes, if `attempt` is not the latest switch of versions.
-        """
+        """Note that earlier operations have ended; False if `attempt` is not the latest switch."""
         if attempt != self.attempt:
             return False
         self.draining, self.running = False, ""

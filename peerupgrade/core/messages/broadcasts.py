@@ -30,10 +30,7 @@ class MemberChanged(Struct, frozen=True):
 
 
 class FloorAcknowledged(Struct, frozen=True):
-    """A member tells the master directly that it knows that the acting version will rise.
-
-    The master announced that by lifting the admission floor, the oldest release that may join.
-    """
+    """A member tells the master directly that it knows of the lifted floor."""
 
     id: str
     incarnation: int
@@ -68,39 +65,27 @@ class MasterHeartbeat(Struct, frozen=True):
 
 
 class LockReleased(Struct, frozen=True):
-    """The broadcast that the master has given up its role, so others may compete for it at once.
-
-    If it names a `successor`, the other nodes give that one a head start.
-    """
+    """The broadcast that others may compete for the lock now; a `successor` gets a head start."""
 
     successor: Annotated[str, levels.ANY] = ""
 
 
 class MemberExcluded(Struct, frozen=True):
-    """The broadcast that a member was removed from the cluster, by an operator or the master.
-
-    `incarnation` is the number of the registration that was removed.
-    """
+    """The broadcast that a member was removed from the cluster, by an operator or the master."""
 
     id: str
     incarnation: int
 
 
 class MemberReplaced(Struct, frozen=True):
-    """A newer process has registered under a member's name.
-
-    Only the nodes of that name receive this message.
-    """
+    """Tells the nodes of one name that a newer process has registered under it."""
 
     id: str
     incarnation: int  # the one that was replaced
 
 
 class StoreUnverified(Struct, frozen=True):
-    """The broadcast that the store may have lost writes.
-
-    Every member must then send the store the state that the member has saved on its own disk.
-    """
+    """The broadcast that the store may have lost writes, so every member must send `Attach`."""
 
 
 class RollCalled(Struct, frozen=True):

@@ -34,11 +34,7 @@ from peerupgrade.core.model.versions import Behaviour, Version
 
 
 class PersistedState(Struct, frozen=True):
-    """The state that a node keeps on its own disk, so that it survives a restart.
-
-    It has the node's identity, the newest cluster record that it has applied, and the progress of
-    its upgrade.
-    """
+    """The state that a node keeps on its own disk, so that it survives a restart."""
 
     token: str = ""  # random and new with each start; proves that this node owns its name
     earlier_tokens: tuple[str, ...] = ()  # those that the store accepted before, the newest first
@@ -72,10 +68,7 @@ class Requester(StrEnum):
 
 
 class Timer(StrEnum):
-    """The kinds of timers that a node has, such as the one for renewing its lease.
-
-    Setting a timer replaces the earlier one of its kind.
-    """
+    """The kinds of a node's timers. Setting a timer replaces the earlier one of its kind."""
 
     CONTEND = "contend"
     EXTEND = "extend"
@@ -100,11 +93,7 @@ class Timer(StrEnum):
 
 
 class CallStore(Struct, frozen=True):
-    """Send a request to the store.
-
-    The reply goes to `requester`, the part of the node that asked. It carries the number `call`, so
-    that it can be matched with this request.
-    """
+    """Send a request to the store. The reply goes to `requester`, and repeats `call`."""
 
     requester: Requester
     request: Request
@@ -112,11 +101,7 @@ class CallStore(Struct, frozen=True):
 
 
 class CallLock(Struct, frozen=True):
-    """Send a request to one of the servers that hold the master's lock, number `server`.
-
-    The nodes elect the master by competing for that lock. `round` is repeated in the reply, so that
-    replies to earlier requests can be ignored.
-    """
+    """Send a request to the lock server with the index `server`. The reply repeats `round`."""
 
     server: int
     request: LockRequest
@@ -160,31 +145,22 @@ class Operate(Struct, frozen=True):
 
 
 class Drain(Struct, frozen=True):
-    """Wait until the program's operations that began under an earlier version have ended.
-
-    `behaviour` has the versions that apply from now on. The code that runs the node then answers
-    with the input `Drained`, which repeats the number `attempt`.
-    """
+    """Answer with `Drained` once all operations that began before `behaviour` have ended."""
 
     behaviour: Behaviour
     attempt: int
 
 
 class WatchMembers(Struct, frozen=True):
-    """Subscribe to the channel that announces changes of members, or unsubscribe.
-
-    Only the master and a list of peers need these messages. `on` is true to subscribe.
-    """
+    """Turn the subscription to members' changes on or off, for the master or a list of peers."""
 
     on: bool
 
 
 class RunHooks(Struct, frozen=True):
-    """Run the program's due hooks.
+    """End earlier runs, and run in order the due hooks that have not succeeded.
 
-    They run in order, except those that have succeeded. Runs that were started earlier are ended
-    first. Progress is saved with this master's number (`epoch`) and the `token` of its lock, so
-    that the store refuses further saves once another node is master.
+    `epoch` and `token` fence the saves of their progress.
     """
 
     job: Job
@@ -193,10 +169,7 @@ class RunHooks(Struct, frozen=True):
 
 
 class StopHooks(Struct, frozen=True):
-    """Interrupt the program's hooks, such as migrations, which this node should no longer run.
-
-    No result is reported.
-    """
+    """Interrupt the hooks that this node should no longer run, without reporting a result."""
 
 
 class RunMasterJobs(Struct, frozen=True):
@@ -247,20 +220,13 @@ class StopTurnStep(Struct, frozen=True):
 
 
 class RunProbes(Struct, frozen=True):
-    """Run the health probes of the node's program.
-
-    A probe is a request or command that tests whether the program works. The result repeats the
-    number `call`.
-    """
+    """Run the health probes of the node's program. The result repeats `call`."""
 
     call: int
 
 
 class MeasureChecks(Struct, frozen=True):
-    """Measure numbers such as error rates ("checks") on the upgraded `node`.
-
-    Checks that compare it with nodes of another version are also measured on the `others`.
-    """
+    """Measure the checks on the upgraded `node`, and those that compare on the `others`, too."""
 
     call: int
     node: str
@@ -295,10 +261,7 @@ class Emit(Struct, frozen=True):
 
 
 class Stopped(Struct, frozen=True):
-    """The node has finished stopping, so its process may end.
-
-    It has either left the cluster, or stays registered as a member that is out of service.
-    """
+    """The node has left the cluster or is registered as away, so its process may end."""
 
 
 Effect: TypeAlias = (

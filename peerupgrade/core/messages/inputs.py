@@ -36,11 +36,7 @@ class StoreReplied(Struct, frozen=True):
 
 
 class LockReplied(Struct, frozen=True):
-    """The reply of one lock server to a request in the election of the master.
-
-    The master is the node that holds a lock on a majority of these servers. `server` is the index
-    of the one that replied, and `round` is the number of the request.
-    """
+    """The reply to a `CallLock`."""
 
     server: int
     round: int
@@ -48,10 +44,7 @@ class LockReplied(Struct, frozen=True):
 
 
 class TimerFired(Struct, frozen=True):
-    """A timer that the node has set is due.
-
-    `token` tells which setting of this timer it was, so that a replaced one can be ignored.
-    """
+    """The timer of the `SetTimer` with this `token` is due."""
 
     timer: Timer
     token: int
@@ -103,10 +96,7 @@ class BroadcastReceived(Struct, frozen=True):
 
 
 class MemberMessagesReceived(Struct, frozen=True):
-    """The node has received several messages about members from the store, in this order.
-
-    Each reports a changed member, or a member's acknowledgement that the acting version will rise.
-    """
+    """The node has received several messages about members from the store, in this order."""
 
     messages: tuple[MemberMessage, ...]
 
@@ -212,10 +202,7 @@ class TurnStepEnded(Struct, frozen=True):
 
 
 class TurnStepWaits(Struct, frozen=True):
-    """The running step of this node's upgrade is waiting.
-
-    `reason` says for what, and is "" once the step continues.
-    """
+    """The running step of this node's turn waits for `reason`, or continues if that is ""."""
 
     order: TurnStepOrder
     reason: str
@@ -229,10 +216,7 @@ class Probed(Struct, frozen=True):
 
 
 class ChecksMeasured(Struct, frozen=True):
-    """New measurements on an upgraded node, such as its error rate, by the name of their check.
-
-    `call` is the number of the request to measure.
-    """
+    """The answer to a `MeasureChecks`, by the name of each check."""
 
     call: int
     samples: Mapping[str, Sample]
@@ -268,10 +252,7 @@ class Start(Struct, frozen=True):
 
 
 class InstalledChanged(Struct, frozen=True):
-    """Another release of the program was installed on this node.
-
-    `lowest` is the oldest version that this release supports.
-    """
+    """Another release was installed on this node, which supports versions from `lowest` on."""
 
     installed: Version
     lowest: Version

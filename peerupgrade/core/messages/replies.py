@@ -28,12 +28,7 @@ class View(Struct, frozen=True):
 
     @property
     def verified(self) -> bool:
-        """True if the store can be trusted not to have lost writes.
-
-        A restart or failover of the store can lose writes. So the cluster record names the server
-        process whose data the members last checked against their own disks. The store is trusted
-        only if this reply came from the same process.
-        """
+        """True if this reply came from the server process that the members have last verified."""
         return self.record is not None and self.record.identity == self.identity
 
     @property
@@ -57,10 +52,7 @@ class CheckInsRead(Struct, frozen=True):
 
 
 class SeedsFound(Struct, frozen=True):
-    """The store's reply with the `host:port` of a few other members, for contacting them directly.
-
-    Nodes ping each other at these addresses (gossip). There are none if no other member gossips.
-    """
+    """The gossip addresses of a few other members, if any of them gossips."""
 
     addresses: tuple[str, ...]
 
@@ -80,11 +72,7 @@ class Admitted(Struct, frozen=True):
 
 
 class Attached(Struct, frozen=True):
-    """The reply that the store has merged the state that a node had saved on its disk.
-
-    Nodes send that state when the store may have lost writes. The master declares the store
-    trustworthy again once all members have had time to do so. `now_ms` is the store's clock.
-    """
+    """The store has merged the state of an `Attach`. `now_ms` is on the store's clock."""
 
     incarnation: int
     view: View
@@ -92,10 +80,7 @@ class Attached(Struct, frozen=True):
 
 
 class Done(Struct, frozen=True):
-    """The store's reply that it has carried out the requested change.
-
-    `durable` says whether enough of the store's replicas have confirmed the write.
-    """
+    """The store has made the change; `durable` says whether enough replicas have confirmed it."""
 
     view: View
     durable: bool = True
@@ -119,20 +104,14 @@ class Refused(Struct, frozen=True):
 
 
 class NotMember(Struct, frozen=True):
-    """The reply that the sender is not registered, or no longer.
-
-    If it was excluded, `tombstone` says by whom and why.
-    """
+    """The sender is not registered. If it was excluded, `tombstone` says by whom and why."""
 
     view: View
     tombstone: Tombstone | None = None
 
 
 class Unverified(Struct, frozen=True):
-    """The store has refused a request, because it may have lost writes or has no cluster record.
-
-    Nothing was written.
-    """
+    """Nothing was written, because the store may have lost writes or has no cluster record."""
 
     view: View
 
@@ -175,31 +154,20 @@ class Failed(Struct, frozen=True):
 
 
 class Written(Struct, frozen=True):
-    """All changes of documents were written.
-
-    A stamp is a number that changes with each write of a document. `stamps` has the new one of each
-    document in the order of the changes, or 0 for a deleted document.
-    """
+    """All changes were written. `stamps` has their new stamps in order, with 0 for a deletion."""
 
     stamps: tuple[int, ...]
 
 
 class Mismatch(Struct, frozen=True):
-    """A conditional write was refused, because a document has changed. Nothing was written.
-
-    `index` is the position of that document's change in the request. `stamp` is the document's
-    present stamp, a number that changes with each write.
-    """
+    """Nothing was written, because the document of change number `index` now has this `stamp`."""
 
     index: int
     stamp: int
 
 
 class MemberRead(Struct, frozen=True):
-    """The store's reply with the cluster record and the number of one member's registration.
-
-    That number, the incarnation, is 0 if there is no such member.
-    """
+    """The cluster record and one member's incarnation, which is 0 if there is no such member."""
 
     incarnation: int
     members_revision: int
@@ -219,10 +187,7 @@ class Stale(Struct, frozen=True):
 
 
 class Unmoved(Struct, frozen=True):
-    """Nothing was written, because a document must first be moved to its new partition.
-
-    This happens to a write of shared data while the number of partitions changes.
-    """
+    """Nothing was written, because a document must first be moved to its new partition."""
 
     change: int  # its index in the request
 
@@ -271,10 +236,7 @@ class Imported(Struct, frozen=True):
 
 
 class Removed(Struct, frozen=True):
-    """The reply that documents which were copied to a new partition are gone from the old one.
-
-    `left` is how many documents of the collection remain in the old partition.
-    """
+    """The copied documents are gone from the old partition, in which `left` others remain."""
 
     left: int
 
@@ -290,10 +252,7 @@ class Moved(Struct, frozen=True):
 
 
 class Share(Struct, frozen=True):
-    """The store's reply with a batch of shared documents for a node to convert to a new format.
-
-    The batch lies between the cursors `start` and `end` of a scan of their collection.
-    """
+    """A batch of documents to convert, between the cursors `start` and `end` of a scan."""
 
     start: str
     end: str
@@ -338,10 +297,7 @@ class Audited(Struct, frozen=True):
 
 
 class Resolved(Struct, frozen=True):
-    """The store's reply to an operator's decision about documents that could not be converted.
-
-    `count` is how many of them were retried, skipped or deleted.
-    """
+    """How many parked documents were retried, skipped or deleted at an operator's request."""
 
     count: int
 

@@ -42,13 +42,7 @@ class ReadRecord(Struct, frozen=True):
 
 
 class ReadSnapshot(Struct, frozen=True):
-    """Read the cluster's whole state from the store, but no documents of shared data.
-
-    That is its record, members, exclusions, slots, counters of documents, and the progress of
-    hooks.
-
-    With `calls_roll`, the store also asks all members to check in now.
-    """
+    """Read a `Snapshot`. With `calls_roll`, the store also asks all members to check in now."""
 
     calls_roll: bool = False
 
@@ -60,10 +54,7 @@ class ReadCheckIns(Struct, frozen=True):
 
 
 class ReadMember(Struct, frozen=True):
-    """Read the cluster record together with the number of one member's registration.
-
-    The answer tells whether that node is still a member, and so may write shared data.
-    """
+    """Read the record and a member's incarnation, which tell whether it may still write data."""
 
     id: str
 
@@ -205,10 +196,7 @@ class SetHold(Struct, frozen=True):
 
 
 class ReleaseHold(Struct, frozen=True):
-    """End an operator's hold, which keeps the acting version from rising.
-
-    With `kind` "pause", it ends a pause of the conversion of shared data instead.
-    """
+    """End an operator's hold or, with `kind` "pause", a pause of the conversion."""
 
     by: str
     reason: str = ""
@@ -232,10 +220,7 @@ class SetRollout(Struct, frozen=True):
 
 
 class SetDowngrade(Struct, frozen=True):
-    """Store an operator's request to lower the acting version, for the master to decide.
-
-    The store does so only if the cluster record still has this `revision`.
-    """
+    """Ask the master to lower the acting version, if the record still has this `revision`."""
 
     revision: int
     downgrade: Downgrade
@@ -245,10 +230,7 @@ class SetDowngrade(Struct, frozen=True):
 
 
 class SetFreezes(Struct, frozen=True):
-    """Replace the list of freezes, the periods in which nothing is upgraded.
-
-    The store does so only if the cluster record still has this `revision`.
-    """
+    """Replace the list of freezes, if the record still has this `revision`."""
 
     revision: int
     freezes: tuple[Freeze, ...]
@@ -258,10 +240,7 @@ class SetFreezes(Struct, frozen=True):
 
 
 class SetBake(Struct, frozen=True):
-    """End the bake time early, so that the acting version may rise now.
-
-    The store ends it only if the cluster record still has this `revision`.
-    """
+    """End the bake time early, if the record still has this `revision`."""
 
     revision: int
     bake: Bake | None
@@ -274,10 +253,7 @@ class SetBake(Struct, frozen=True):
 
 
 class SetRepartition(Struct, frozen=True):
-    """Announce that the shared data will be split into another number of partitions.
-
-    The store does so only if the cluster record still has this `revision`.
-    """
+    """Announce another number of partitions, if the record still has this `revision`."""
 
     revision: int
     repartition: Repartition
@@ -312,10 +288,7 @@ class TakeSlot(Struct, frozen=True):
 
 
 class SlotOutcome(StrEnum):
-    """What became of a member whose slot is being returned.
-
-    The member is up again, was never taken down, or has left the cluster for good.
-    """
+    """What became of a member whose slot is being returned."""
 
     UP = "up"  # it was down and operates again
     UNUSED = "unused"  # it was not taken down
@@ -323,11 +296,9 @@ class SlotOutcome(StrEnum):
 
 
 class ReturnSlot(Struct, frozen=True):
-    """Return a member's slot.
+    """Return the slots of a member and of the `others`, if the store agrees with the `outcome`.
 
-    The store checks the `outcome`, such as that the member is up again or has left the cluster. A
-    master identifies itself with the `token` of its lock and its number (`epoch`). `others` names
-    more members whose slots are returned in the same request.
+    A master gives its `token` and `epoch`.
     """
 
     id: str
@@ -344,11 +315,7 @@ class ReturnSlot(Struct, frozen=True):
 
 
 class Claim(Struct, frozen=True):
-    """Become master: ask the store for the next epoch, a number that grows with each master.
-
-    The store refuses writes with an older epoch, which shuts out earlier masters. The request
-    succeeds only if the node holds the master's lock, which `token` proves.
-    """
+    """Become master with the next epoch, if `token` proves that the node holds the lock."""
 
     id: str
     token: str
@@ -529,21 +496,14 @@ class Put(Struct, frozen=True):
 
 
 class Delete(Struct, frozen=True):
-    """Delete one document of shared data, if it exists.
-
-    Unless `expect` is None, it must equal the document's stamp, a number that changes with each
-    write.
-    """
+    """Delete a document if it exists. Unless `expect` is None, it must equal its stamp."""
 
     key: str
     expect: int | None = None
 
 
 class Write(Struct, frozen=True):
-    """Change several documents of one collection of shared data atomically.
-
-    `layout` is the number that identifies how the writer assumes the data to be partitioned.
-    """
+    """Change documents of one collection atomically, assuming the partitions of `layout`."""
 
     origin: Origin
     collection: str

@@ -49,14 +49,9 @@ class Sample(Struct, frozen=True):
 
 
 def judge(check: Check, samples: Sequence[Sample]) -> tuple[HealthState, str]:
-    """Judge a program's health by whether a measured number is within its bounds.
+    """Judge a program's health by the mean of a check's latest samples.
 
-    `check` has the bounds, and `samples` are the latest measurements, for example of an error rate.
-    Their mean is what is compared.
-
-    Returns:
-        The resulting health, which is unknown while there are too few samples, and an explanation
-            unless it is healthy.
+    The health is unknown while there are too few. Unless it is healthy, the text explains it.
     """
     values = [sample.value for sample in samples if sample.value is not None]
     if len(values) < check.samples:  # mutant: CHECK few

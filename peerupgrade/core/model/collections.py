@@ -40,10 +40,7 @@ class CollectionView(Struct, frozen=True):
 
 
 def merged(parts: Sequence[CollectionView]) -> CollectionView:
-    """Add up the document counters of a collection whose data is split over several partitions.
-
-    Each of the `parts` has the counters of one partition. The result has those of the whole.
-    """
+    """Add up the document counters of a collection's partitions."""
     if len(parts) == 1:
         return parts[0]
     counts = Counter[str]()

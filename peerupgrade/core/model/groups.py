@@ -38,11 +38,7 @@ _FEW = 16
 
 @dataclass(slots=True)
 class _Grouping:
-    """A cache of the groups into which one classifying function has sorted the members.
-
-    `terms` are the arguments that the function got in addition to each member. The cache is valid
-    only for these arguments.
-    """
+    """The cached groups of one classifying function, valid only for its arguments `terms`."""
 
     terms: tuple[Any, ...]
     members: Mapping[str, Member] = field(default_factory=dict)
@@ -98,11 +94,9 @@ def grouped(
 def _differences(
     snapshot: Snapshot, before: Mapping[str, Member]
 ) -> tuple[Mapping[str, Member], dict[str, None]]:
-    """Return the members that were added or changed since `before`, and those that were removed.
+    """Return, by name, the members that are new or changed since `before`, and the removed ones.
 
-    The first mapping has the new and changed members by name. The keys of the second are the names
-    of removed members. The result is cached, because several callers usually ask for the same
-    comparison.
+    The result is cached, because several callers usually ask for the same comparison.
     """
     members, last = snapshot.members, snapshot.kept.get(_differences)
     if last is None or last[0] is not before or last[1] is not members:
@@ -121,20 +115,14 @@ def _differences(
 def names_where(
     snapshot: Snapshot, test: Callable[[*_Terms, Member], bool], *terms: *_Terms
 ) -> frozenset[str]:
-    """Return the names of the members for which `test(*terms, member)` is true.
-
-    The result is cached with `test` as its key, so `test` must be a module-level function.
-    """
+    """Return the names for which `test(*terms, member)` is true; see `grouped` for its limits."""
     return grouped(snapshot, test, *terms).get(True, _NOBODY)
 
 
 def members_where(
     snapshot: Snapshot, test: Callable[[*_Terms, Member], bool], *terms: *_Terms
 ) -> list[Member]:
-    """List the members for which `test(*terms, member)` is true, sorted by name.
-
-    The result is cached with `test` as its key, so `test` must be a module-level function.
-    """
+    """List the members that `names_where` finds, sorted by name."""
     return by_name(snapshot, names_where(snapshot, test, *terms))
 
 
@@ -162,11 +150,7 @@ def record_without_turns(snapshot: FormedSnapshot) -> FormedRecord: ...
 @overload
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord: ...
 def record_without_turns(snapshot: Snapshot) -> ClusterRecord:
-    """Return the cluster record without the fields that change at every step of a rollout.
-
-    These are the record's revision number and the progress of node upgrades ("turns"). The rest
-    rarely changes, so results that are cached for this reduced record stay valid longer.
-    """
+    """Return the record without its revision and turns, as a cache key that rarely changes."""
     return _record_without_turns(snapshot)
 
 

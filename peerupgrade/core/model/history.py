@@ -48,21 +48,13 @@ class HistoryKind(Described):
 
 
 def kind_of(stored: str) -> HistoryKind | None:
-    """Decode the kind of a history entry from its stored text, such as "rollout to 2.0".
-
-    Returns:
-        None for the decisions of a master, and for kinds that only a newer release knows.
-    """
+    """Decode a text such as "rollout to 2.0"; None for a master's decision or an unknown kind."""
     matching = [kind for kind in HistoryKind if f"{stored} ".startswith(f"{kind} ")]
     return max(matching, key=len, default=None)
 
 
 def change_text(kind: str, before: str | None, after: str | None, inputs: str) -> str:
-    """Describe an entry of the cluster's history as text: "KIND BEFORE -> AFTER (INPUTS)".
-
-    `before` and `after` are the acting versions around the entry, and are shown only if they
-    differ. `inputs` gives the reasons for the entry.
-    """
+    """Return "KIND BEFORE -> AFTER (INPUTS)", with the acting versions only if they differ."""
     raised = ""
     if (before or None) != (after or None):
         raised = f" {before} -> {after or '-'}" if before else f" at {after}"

@@ -12,10 +12,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class Hold(Struct, frozen=True):
-    """An order that keeps the acting version from rising, or pauses a rollout or data conversion.
-
-    It records who gave the order, why, when, and until when it applies.
-    """
+    """An order that keeps the acting version from rising, or pauses a rollout or a conversion."""
 
     by: str
     reason: str

@@ -96,10 +96,7 @@ def command_hook_name(phase: HookPhase, downgrades: int) -> str:
 
 
 class Job(Struct, frozen=True):
-    """A set of hooks that are due, before or after the acting version rises.
-
-    These are the hooks of all versions newer than `above`, up to and including `upto`.
-    """
+    """The due hooks of one phase, for the versions after `above` up to and including `upto`."""
 
     phase: HookPhase
     above: Version

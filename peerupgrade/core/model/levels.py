@@ -34,11 +34,7 @@ HIGHEST_LEVEL = 4
 
 
 class Level(int):
-    """The protocol level that a feature of peerupgrade needs.
-
-    The protocol between nodes has numbered levels, and the cluster uses a level that every member's
-    release of peerupgrade speaks. From this level on, all nodes respect the feature.
-    """
+    """The protocol level from which all nodes respect a feature of peerupgrade."""
 
 
 ANY = Level(0)
@@ -51,8 +47,5 @@ BAKE_TIME = Level(4)
 
 
 def level_with(partitions: int) -> int:
-    """Return the protocol level that nodes need to split shared data into `partitions` parts.
-
-    The protocol between nodes has numbered levels, and newer releases of peerupgrade add levels.
-    """
+    """Return the protocol level that nodes need to split shared data into `partitions` parts."""
     return int(PARTITIONS) if partitions > 1 else LOWEST_LEVEL

@@ -61,11 +61,7 @@ class Health(Struct, frozen=True):
 
     @property
     def waits_for(self) -> HealthWait | None:
-        """What the health checks are still waiting for, if that is why the health is unknown.
-
-        They may wait for more samples of a measurement, or for the program to have run long enough.
-        In all other cases the result is None.
-        """
+        """What the checks still wait for, if that is why the health is unknown; otherwise None."""
         return read_wait(self.note) if self.state is HealthState.UNKNOWN else None
 
 
@@ -232,10 +228,7 @@ class Member(Profile, frozen=True):
 
     @property
     def obstacle_detail(self) -> str:
-        """The detail of why the member has not switched to the acting version; "" if none.
-
-        It names the operation that is still running, the database schema change, or the error.
-        """
+        """The operation, schema change or error that keeps the member from switching, or ""."""
         failure = read_failure(self.failure)
         return "" if failure is None else failure.detail
 
@@ -316,19 +309,12 @@ def slot_owner(rollout_id: str) -> str:
 
 
 def rollout_of(owner: str) -> str:
-    """Extract the rollout's id from the name of the owner of a slot.
-
-    The result is "" if the owner is not a rollout, but an operator or a script.
-    """
+    """Return the id of the rollout that owns a slot; "" if an operator or a script does."""
     return owner.removeprefix(_ROLLOUT) if owner.startswith(_ROLLOUT) else ""
 
 
 class Slot(Struct, frozen=True):
-    """Permission to take one member down, until it is returned (R29).
-
-    A rollout or an operator's script takes a slot from the store first. That is how the store
-    limits the number of members that are down at the same time.
-    """
+    """Permission to take one member down, until it is returned (R29)."""
 
     id: str
     by: str
@@ -348,10 +334,7 @@ class Slot(Struct, frozen=True):
 
 
 class Tombstone(Struct, frozen=True):
-    """The store's note that a member was excluded, by whom and why.
-
-    It keeps the excluded process from joining again.
-    """
+    """Keeps an excluded process from joining again, and says who excluded it and why."""
 
     id: str
     incarnation: int

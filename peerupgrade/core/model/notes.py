@@ -15,12 +15,7 @@ from msgspec import Struct
 
 
 class SwitchObstacle(Enum):
-    """The kind of problem that keeps a member from finishing its switch to the acting version.
-
-    An operation of the previous version still runs, a database schema change came too early, or a
-    callback of the program has failed. Each value is the prefix of the text that is stored in
-    `Member.failure`.
-    """
+    """What keeps a member from finishing its switch, as the prefix of `Member.failure`."""
 
     # These two hinder no switch. Older releases must not take them for a failed callback, so they
     # begin like a running operation.
@@ -32,10 +27,7 @@ class SwitchObstacle(Enum):
 
 
 class SwitchFailure(Struct, frozen=True):
-    """Why a member has not switched to the acting version: the kind of obstacle, and a detail.
-
-    The detail names the operation that still runs, the database schema change, or the error.
-    """
+    """Why a member has not switched, with the operation, schema change or error as its detail."""
 
     obstacle: SwitchObstacle
     detail: str
@@ -78,21 +70,13 @@ _SAMPLES = " samples"
 
 
 def samples_note(check: str, taken: int, needed: int, error: str) -> str:
-    """Return the text that says a program's health is unknown for lack of measurements.
-
-    An example is "error_rate has 3 of 10 samples", where `check` names the measured number. `error`
-    says why the last measurement failed, if it did.
-    """
+    """Return a note such as "error_rate has 3 of 10 samples", with the last `error`, if any."""
     note = f"{check} has {taken} of {needed}{_SAMPLES}"
     return f"{note} ({error})" if error else note
 
 
 def read_wait(note: str) -> HealthWait | None:
-    """Return what a program's health note says that the checks are waiting for; or None.
-
-    They may be waiting for more samples of a measurement, or for the program to have run for the
-    required time. None means that the note is about something else.
-    """
+    """Return what a health note says that the checks wait for; None if it says something else."""
     if note == BAKE_NOTE:
         return HealthWait.BAKE
     return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None

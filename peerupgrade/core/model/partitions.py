@@ -52,11 +52,7 @@ class Layout(Struct, frozen=True):
 
 
 class Place(Struct, frozen=True):
-    """One partition of the shared data, identified by its layout and its number in that layout.
-
-    A layout is one way of dividing the data into partitions. It is replaced when their number
-    changes.
-    """
+    """One partition of the shared data, identified by its `Layout` and its number in that."""
 
     layout: Layout
     partition: int
@@ -80,9 +76,6 @@ def part_name(collection: str, partition: int) -> str:
 
 
 def split_part_name(name: str) -> tuple[str, int | None]:
-    """Split a name such as "users 3" into a collection of shared data and a partition number.
-
-    The number is None if the collection is not partitioned.
-    """
+    """Split a name such as "users 3" into a collection and its partition, if it has one."""
     collection, _, partition = name.partition(_SEPARATOR)
     return collection, int(partition) if partition else None

@@ -175,9 +175,7 @@ class Repartition(Struct, frozen=True):
 class ClusterRecord(OldClusterRecord, frozen=True):
     """The cluster's shared state in the store: its versions, its master and its rollout.
 
-    The versions are None until a new cluster has chosen its first acting version; `FormedRecord` is
-    the type for afterwards. The `generation` is a random id of the cluster. The `revision` grows
-    with each change, and the `epoch` with each new master.
+    The versions are None until it is a `FormedRecord`. The `revision` grows with each change.
     """
 
     generation: str
@@ -268,20 +266,12 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def order(self) -> tuple[int, int]:
-        """A key that sorts the successive records of one cluster from old to new.
-
-        The key is a pair: the revision, which grows with each change of the record, and the epoch,
-        which grows with each new master.
-        """
+        """A key that sorts the successive records of one cluster from old to new."""
         return (self.revision, self.epoch)
 
     @property
     def next_id(self) -> str:
-        """The id for a rollout or node upgrade that begins with this record's next change.
-
-        It has the form "EPOCH.REVISION": the current master's number, and the number that the next
-        change of the record will get.
-        """
+        """The id, "EPOCH.REVISION", of a rollout or turn that begins with the next change."""
         return f"{self.epoch}.{self.revision + 1}"
 
     @property
@@ -292,10 +282,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def acting_order(self) -> tuple[int, str]:
-        """A key that grows with every change of the acting version, even with a downgrade.
-
-        It is a pair: the number of downgrades so far, and the sort key of the acting version.
-        """
+        """A key that grows with every change of the acting version, even with a downgrade."""
         return (self.downgrades, self.acting.key if self.acting is not None else "")
 
     @property
@@ -318,11 +305,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
         return format_ in barred or (allowed is not None and format_ not in allowed)
 
     def freeze_at(self, now_ms: int) -> Freeze | None:
-        """Return the freeze that is in force at `now_ms`; or None.
-
-        The time is on the store's clock. If several freezes overlap, the one that ends last is
-        returned.
-        """
+        """Return the freeze in force that ends last, or None. `now_ms` is on the store's clock."""
         in_force = (
             freeze for freeze in self.freezes if freeze.begins_at_ms <= now_ms < freeze.ends_at_ms
         )
@@ -330,21 +313,13 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def is_raising(self) -> bool:
-        """True once a higher acting version has been announced, until it takes effect.
-
-        In that time the admission floor, the oldest release that may join, is above the acting
-        version.
-        """
+        """True from the announcement of a raise, which lifts the floor, until it takes effect."""
         floor, acting = self.floor, self.acting
         return acting is not None and floor is not None and floor.key > acting.key
 
     @property
     def rollout_holds_raise(self) -> bool:
-        """True while a rollout keeps the acting version from rising.
-
-        An example is an upgrade that is paused or is being rolled back. The rollout also delays the
-        first step of a rise, which bars older releases from joining.
-        """
+        """True while a rollout, such as a paused one, holds the acting version and the floor."""
         return self.rollout is not None and self.rollout.holds_raise
 
     @property
@@ -381,11 +356,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def layouts(self) -> tuple[Layout, ...]:
-        """The divisions of the shared data into partitions that are in use, the newest first.
-
-        There are two while the number of partitions changes, because a document may be in the old
-        partitions or in the new ones. Otherwise there is one.
-        """
+        """The layouts in use, newest first. During a change, a document may be in either."""
         change, now = self.repartition, self.data_layout
         if change is None:
             return (now,)
@@ -395,27 +366,16 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def data_layout(self) -> Layout:
-        """The division of the shared data into partitions to which writes currently go.
-
-        While writes are stopped for a change of the partitions, it is the division before the
-        change.
-        """
+        """The layout to which writes go, or last went if they are stopped for a change of it."""
         return self.layout_of(self.layout - self.layout % 2, self.partitions)
 
     def layout_of(self, number: int, partitions: int) -> Layout:
-        """Describe a division of this cluster's shared data into `partitions` parts.
-
-        `number` identifies the division, and grows with each change.
-        """
+        """Return this cluster's layout with a given number and count of partitions."""
         return Layout(number, partitions, self.generation if number else "")
 
     @property
     def job(self) -> Job | None:
-        """The hooks that are due now; None if there are none.
-
-        They are described by a range of versions, and by whether they run before or after the
-        acting version rises. An operator's pause does not change the result.
-        """
+        """The hooks that are due now, even if an operator has paused them; or None."""
         if not has_formed(self):
             return None
         # Hooks cannot be undone, so they wait until a probation has passed (R37).
@@ -453,10 +413,7 @@ if TYPE_CHECKING:
         data: Version
 
     class RolloutRecord(FormedRecord, frozen=True, kw_only=True):
-        """The type of a cluster record in which a rollout is in progress.
-
-        It tells the type checker that neither `rollout` nor the acting version is None.
-        """
+        """Tells the type checker that neither `rollout` nor the acting version is None."""
 
         rollout: Rollout
 

@@ -141,10 +141,7 @@ class TurnProgress(Struct, frozen=True):
         return has_begun and not is_whole
 
     def is_abandoned(self, turn: Turn | None) -> bool:
-        """True if this upgrade was given up, so the node should serve again without finishing it.
-
-        `turn` is this node's current turn, if there is one.
-        """
+        """True if this turn was given up, so the node should serve without finishing it."""
         # Without an order, nobody could retry a step that fails.
         if turn is None or turn.id != self.turn:
             return not (self.is_undoing and self.state is TurnState.RUNNING)
@@ -345,10 +342,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         return f"have {self.version}"
 
     def count_text(self, number: int, noun: str) -> str:
-        """Say how many nodes or members the rollout has finished, as in "1 node has 2.0".
-
-        `number` is the count, and `noun` is the singular word to use, such as "node" or "member".
-        """
+        """Say how many nodes or members the rollout has finished, as in "1 node has 2.0"."""
         if number != 1:
             return f"{number} {noun}s {self.mark}"
         if self.kind.keeps_versions:
@@ -370,10 +364,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
         return self._turns.get(node_id)
 
     def preparation_of(self, node_id: str) -> Turn | None:
-        """Return the master's order for this member to get the release ready.
-
-        The result is None unless that prepare step is in progress or has failed.
-        """
+        """Return this member's prepare step if it is in progress or has failed; otherwise None."""
         return self._preparations.get(node_id)
 
     @cached_property

@@ -44,10 +44,7 @@ class OnUnhealthy(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Strategy:
-    """The options of a rollout, such as how many nodes may be down at once and how long it waits.
-
-    This is the form in which the cluster record stores them.
-    """
+    """The options of a rollout, in the form in which the cluster record stores them."""
 
     budget: Annotated[
         int,
@@ -152,13 +149,9 @@ class Strategy:
     ] = ""
 
     def needs_level(self) -> tuple[int, str]:
-        """Return the level of the nodes' protocol that the options of this rollout require.
+        """Return the protocol level that the options need, and the names of those that need it.
 
-        The protocol has numbered levels. A master whose release of peerupgrade speaks only lower
-        levels would ignore these options.
-
-        Returns:
-            The level, and the names of the options that need it, joined with commas.
+        A master that speaks only lower levels would ignore these options.
         """
         needed = {
             name: declared.level
@@ -170,10 +163,7 @@ class Strategy:
 
     @property
     def delays_raise(self) -> bool:
-        """True if the acting version must wait some time after the last node has been upgraded.
-
-        The wait is a bake time or a probation.
-        """
+        """True if a bake time or a probation follows the last node's upgrade."""
         return self.bake_ms > 0 or self.probation_ms > 0
 
     def budget_for(self, members: int) -> int:
@@ -209,13 +199,7 @@ OPTIONS = _options()  # durations in seconds, the budget as text
 
 
 def parse_options(given: Mapping[str, Any]) -> Changes:
-    """Convert rollout options, as operators write them, to values for fields of `Strategy`.
-
-    `given` has the names in `OPTIONS`, with values as they come from JSON or TOML.
-
-    Raises:
-        ConfigError: A name is unknown, or a value is invalid.
-    """
+    """Convert `OPTIONS` from JSON or TOML to fields of `Strategy`, or raise `ConfigError`."""
     changes: dict[str, Any] = {}
     for name, value in given.items():
         if name not in OPTIONS:
@@ -238,24 +222,16 @@ def parse_options(given: Mapping[str, Any]) -> Changes:
 
 
 def portable_options(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Validate rollout options, and return them in a form that every release can read.
+    """Return rollout options as every release of peerupgrade reads them, or raise `ConfigError`.
 
-    That means every release of peerupgrade. The values stay as given, except that the start time
-    `not_before` is normalized.
-
-    Raises:
-        ConfigError: A name is unknown, or a value is invalid.
+    The values stay as given, except that `not_before` is normalized.
     """
     changes = parse_options(given)
     return {name: changes[name] if name == "not_before" else value for name, value in given.items()}
 
 
 def to_options(strategy: Strategy) -> dict[str, Any]:
-    """Convert a rollout's stored options to those that operators see, with times in seconds.
-
-    `budget` is how many nodes may be down at once. If operators gave it as a percentage, the result
-    has that percentage in a separate entry, `budget_percent`.
-    """
+    """Convert stored options to those that operators see, with seconds and `budget_percent`."""
     options = {}
     for name, value in asdict(strategy).items():
         if name.endswith("_ms"):

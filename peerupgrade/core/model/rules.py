@@ -127,11 +127,7 @@ class Rule(Described):
 
 
 def rule_text(rule: str) -> str:
-    """Put the reason for a refusal into words, as a clause that can be part of a message.
-
-    `rule` is the reason's name; "forming" becomes "the cluster has not formed yet". A name that
-    only a newer release of peerupgrade knows is quoted instead of explained.
-    """
+    """Put a refusal's rule into words, as a clause. One of a newer release is only quoted."""
     for known in Rule:
         if known == rule:
             meaning = known.meaning.removesuffix(".")

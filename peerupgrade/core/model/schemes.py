@@ -50,11 +50,7 @@ class Scheme:
     are_changes: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
-        """Check that the version scheme has a known name, and that its list of versions is valid.
-
-        Raises:
-            ConfigError: The name is unknown, or the list is invalid.
-        """
+        """Raise `ConfigError` if the name is unknown, or the list of versions is invalid."""
         if self.name not in SCHEMES:
             raise ConfigError(
                 f"unknown version_scheme {self.name!r}", hint=f"use one of {', '.join(SCHEMES)}"
@@ -64,11 +60,7 @@ class Scheme:
 
     @cached_property
     def text(self) -> str:
-        """The scheme as the cluster record stores it: its name, then any listed versions.
-
-        Each is on a line of its own. Only the scheme `list`, in which the user names every version,
-        has versions here.
-        """
+        """The stored form of the scheme: its name, then each listed version on a line."""
         return "".join(f"{line}\n" for line in (self.name, *self.releases))
 
     @cached_property
@@ -88,22 +80,15 @@ class Scheme:
     def ends(self) -> tuple[str, str]:
         """The oldest and newest version that a program supports, if its versions are a list.
 
-        With the scheme `list`, the user names all versions in order, and the last is the newest.
-        The oldest is normally "0", which stands for the time before the first entry. But the user
-        can shorten the list by replacing its first entries with a marker such as `400-dropped`. The
-        oldest supported version is then the first entry after the marker, because the program no
-        longer has gates for earlier versions.
+        The oldest is "0", the time before the first entry. After a marker such as `400-dropped`, it
+        is the first entry instead, because the program no longer has gates for earlier versions.
         """
         dropped, releases = _places(self.releases)
         return (releases[0] if dropped else "0"), (releases[-1] if releases else "0")
 
     @property
     def warning(self) -> str:
-        """A warning that the user's list of all versions is getting too long; otherwise "".
-
-        Only the scheme `list` has such a list. The warning appears once the list has used more than
-        half of its permitted characters, and says how to shorten it.
-        """
+        """How to shorten a list of versions that has used over half of its room; otherwise ""."""
         chars = sum(len(text) + 1 for text in self.releases)
         if chars <= _LIST_CHARS_MAX // 2:
             return ""
@@ -116,11 +101,7 @@ class Scheme:
         )
 
     def parse(self, text: str) -> Version:
-        """Parse a version of at most 128 characters, ignoring surrounding blanks.
-
-        Raises:
-            VersionError: The text is invalid. The hint names the schemes that would accept it.
-        """
+        """Parse a version, or raise a `VersionError` that names the schemes that accept it."""
         if not isinstance(text, str):
             raise VersionError(f"version {text!r:.100} is not text", hint='write it as "2.0"')
         text = text.strip()
@@ -168,40 +149,24 @@ class Scheme:
 
 
 def parse_changes(names: str) -> Scheme:
-    """Return the version scheme of a release from its changes, separated by commas.
-
-    Raises:
-        ConfigError: A name is invalid, or occurs twice.
-    """
+    """Return the scheme of changes that are separated by commas, or raise `ConfigError`."""
     return Scheme(LIST, tuple(filter(None, map(str.strip, names.split(",")))), are_changes=True)
 
 
 def parse_version(text: str) -> Version:
-    """Parse a version by the default scheme, PEP 440.
-
-    Raises:
-        VersionError: The text is invalid.
-    """
+    """Parse a version by the default scheme, PEP 440, or raise `VersionError`."""
     return PEP440.parse(text)
 
 
 @lru_cache(maxsize=16)
 def parse_scheme(text: str) -> Scheme:
-    """Decode the version scheme from the text that the cluster record stores.
-
-    Raises:
-        ConfigError: This release does not know the scheme.
-    """
+    """Decode a stored version scheme, or raise `ConfigError` if this release does not know it."""
     name, *releases = text.splitlines() or [""]
     return Scheme(name, tuple(releases), are_changes=name == LIST and not releases)
 
 
 def are_compatible(scheme: str, other: str) -> bool:
-    """True if two stored version schemes order all versions alike.
-
-    The schemes must have the same name. With the scheme `list`, in which the user names all
-    versions in order, one list must also be a continuation of the other.
-    """
+    """True if two stored schemes have the same name, and any list continues the other one."""
     if scheme.startswith(other) or other.startswith(scheme):
         return True
     (name, *listed), (other_name, *others_listed) = scheme.splitlines(), other.splitlines()
@@ -212,15 +177,7 @@ def are_compatible(scheme: str, other: str) -> bool:
 
 
 def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
-    """Find the first position at which two version schemes of the kind `list` disagree.
-
-    In such a scheme, the user names all versions in order. Both arguments are schemes as the
-    cluster record stores them.
-
-    Returns:
-        The position and the entry of each list there; None if the lists agree at every position
-            that both contain.
-    """
+    """Return where two stored lists of versions first disagree, and both entries; or None."""
     lists = (_places(text.splitlines()[1:]) for text in (scheme, other))
     ours, theirs = (dict(enumerate(releases, dropped + 1)) for dropped, releases in lists)
     differences = (
@@ -244,11 +201,7 @@ def last_listed(scheme: str) -> Version | None:
 
 
 def latest_scheme(scheme: str, other: str) -> str:
-    """Return whichever of two compatible version schemes reaches up to the newer version.
-
-    This matters for the scheme `list`, in which the user names all versions in order. If both lists
-    end with the same version, the scheme with the shorter text is returned.
-    """
+    """Return the compatible scheme whose list reaches further or, in a tie, the shorter one."""
 
     def order(text: str) -> tuple[int, int]:
         dropped, releases = _places(text.splitlines()[1:])
@@ -266,11 +219,7 @@ def have_nothing_in_common(scheme: str, other: str) -> bool:
 
 
 def _places(listed: Sequence[str]) -> tuple[int, Sequence[str]]:
-    """Split the user's list of all versions into the count of omitted versions and the rest.
-
-    The user can shorten the list by replacing its oldest entries with one marker, such as
-    `400-dropped`. Without a marker, the count is 0.
-    """
+    """Split a list of versions into the count in its marker, as in `400-dropped`, and the rest."""
     marker = _DROPPED.fullmatch(listed[0]) if listed else None
     return (int(marker[1]), listed[1:]) if marker else (0, listed)
 

@@ -100,11 +100,7 @@ def serves_nobody(member: Member) -> bool:
 
 
 def holds_acting_version(member: Member) -> bool:
-    """True if the member's program keeps the acting version from rising (R33).
-
-    That is so if the member's settings require a healthy program before a rise, and the program is
-    not known to be healthy.
-    """
+    """True if a raise needs this member's program healthy, and that is not known to be so (R33)."""
     return member.health is not None and member.health.required and not is_healthy(member.health)
 
 

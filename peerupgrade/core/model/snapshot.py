@@ -56,11 +56,7 @@ class RefusedRelease(Struct, frozen=True):
 
 
 class Snapshot(Struct, frozen=True, dict=True):
-    """The cluster's state in the store at one moment, from which the master makes decisions.
-
-    It has the cluster record, the members, and counters of the shared data, but not the data
-    itself.
-    """
+    """The cluster's state in the store at one moment, from which the master makes decisions."""
 
     record: ClusterRecord | None
     members: Mapping[str, Member]
@@ -92,10 +88,7 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @cached_property
     def kept(self) -> dict[object, Any]:
-        """A cache of which members meet which conditions, shared with this snapshot's copies.
-
-        `core/model/groups.py` fills it, so that only changed members need to be examined again.
-        """
+        """The cache of `core/model/groups.py`, shared with this snapshot's copies."""
         return {}
 
     def updated(self, **changes: Any) -> Self:
@@ -106,12 +99,7 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @property
     def verified(self) -> bool:
-        """True if the store can be trusted not to have lost writes.
-
-        A restart or failover of the store can lose writes. So the cluster record names the server
-        process whose data the members last checked against their own disks. The store is trusted
-        only if this snapshot came from the same process.
-        """
+        """True if this came from the server process that the members have last verified."""
         return self.record is not None and self.record.identity == self.identity
 
     @property
@@ -121,11 +109,7 @@ class Snapshot(Struct, frozen=True, dict=True):
 
     @property
     def parts(self) -> Mapping[str, Mapping[str, CollectionView]]:
-        """The document counters of the shared data, by collection name and then by part name.
-
-        A collection has one part in each partition of the data, or a single part if the data is not
-        partitioned.
-        """
+        """The document counters by collection, and then by its part in each partition."""
         by_collection: dict[str, dict[str, CollectionView]] = {}
         for name, view in self.collections.items():
             by_collection.setdefault(split_part_name(name)[0], {})[name] = view
@@ -140,10 +124,7 @@ class Snapshot(Struct, frozen=True, dict=True):
 if TYPE_CHECKING:
 
     class FormedSnapshot(Snapshot, frozen=True):
-        """A snapshot of a cluster that has an acting version.
-
-        It exists only for the type checker.
-        """
+        """Tells the type checker that the snapshot's cluster has an acting version."""
 
         record: FormedRecord
 
@@ -196,10 +177,6 @@ def members_by_name(snapshot: Snapshot) -> Sequence[Member]:
 
 
 def is_below_acting(record: ClusterRecord, member: Member) -> bool:
-    """True if a member may not serve, because its release is older than the acting version.
-
-    Such a member is on standby. It serves again after its own upgrade, or after a downgrade of the
-    cluster.
-    """
+    """True if a member is on standby, because its release is older than the acting version."""
     older = record.acting is not None and member.installed < record.acting
     return older and member.membership is MembershipState.STANDBY

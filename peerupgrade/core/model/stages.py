@@ -34,22 +34,16 @@ class RolloutStage(NamedTuple):
     wait_ms: int | None
 
     def size_for(self, members: int) -> int:
-        """Return how many nodes have been upgraded in all when this stage of a rollout ends.
-
-        `members` is the size of the cluster, which matters if the stage is given as a percentage.
-        """
+        """Return how many of a cluster's `members` have been upgraded when this stage ends."""
         return max(1, members * self.size // 100) if self.is_share else self.size
 
 
 @cache
 def parse_stages(text: str) -> tuple[RolloutStage, ...]:
-    """Parse the stages of a rollout from text such as `1,10%:1h,50%:30m`.
+    """Parse the stages of a rollout, such as `1,10%:1h,50%:30m`, or raise `ConfigError`.
 
     Each stage is a number or percentage of upgraded members, optionally with how long they must run
     before the rollout goes on. Without a time, the rollout waits for an operator.
-
-    Raises:
-        ConfigError: The text cannot be parsed.
     """
     entries = text.split(",") if text else []
     matches = [_STAGE.fullmatch(entry) for entry in entries]
@@ -79,14 +73,7 @@ def _is_above_all(stage: re.Match[str]) -> bool:
 
 
 def check_stages(text: str) -> str:
-    """Validate the stages of a rollout, and return their text in lower case without blanks.
-
-    The text, such as `1,10%:1h`, says after how many upgraded members the rollout waits, and for
-    how long.
-
-    Raises:
-        ConfigError: The text cannot be parsed.
-    """
+    """Return the text of stages in lower case without blanks, or raise `ConfigError`."""
     plain = "".join(text.split()).lower()
     parse_stages(plain)
     return plain

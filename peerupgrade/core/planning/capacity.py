@@ -43,10 +43,7 @@ class PlannedNode(Struct, frozen=True):
 
 
 class Zone(Struct, frozen=True):
-    """The capacity of a zone in a plan: its members, how many serve, and how many may be down.
-
-    A zone is a group of nodes that operators have named, such as a data centre.
-    """
+    """The capacity of a zone in a plan: its members, how many serve, and how many may be down."""
 
     name: str
     members: int
@@ -83,11 +80,7 @@ def overlapping(nodes: Iterable[PlannedNode], batches: Iterable[Batch]) -> list[
 def zone_summaries(
     nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
 ) -> tuple[Zone, ...]:
-    """Count per zone the members, the serving members, and the most that may be down at once.
-
-    Each of the `groups` has nodes whose upgrades may overlap. `budget` is the rollout's limit on
-    nodes that are down at the same time.
-    """
+    """Count per zone the members, the serving ones, and the most down in one of the `groups`."""
     members = Counter(node.member.zone for node in nodes)
     serving, down = Counter(node.member.zone for node in nodes if node.serves), Counter[str]()
     for group in groups:
@@ -101,11 +94,9 @@ def zone_summaries(
 def capacity_warnings(
     nodes: Collection[PlannedNode], groups: Iterable[list[PlannedNode]], budget: int
 ) -> tuple[str, ...]:
-    """Return a warning if a planned rollout would leave too few nodes serving.
+    """Warn if no node would serve, or if several would be down and fewer than half be left.
 
-    That is so if no node would serve, or if several would be down and fewer than half would be
-    left. Otherwise the result is empty. Each of the `groups` has nodes whose upgrades may overlap.
-    `budget` is the rollout's limit on nodes that are down at the same time.
+    `groups` is the result of `overlapping`.
     """
     losses = ([node.member.id for node in group if node.serves][:budget] for group in groups)
     serving, down = sum(node.serves for node in nodes), max(losses, key=len, default=[])

@@ -65,11 +65,7 @@ class IntermediateVersion(Struct, frozen=True):
 
     @property
     def exists(self) -> bool:
-        """True if any version could serve as an intermediate step towards the planned release.
-
-        The intermediate version must be older than the planned release, and supported by that
-        release. There is none if the planned release supports no older version at all.
-        """
+        """True if the planned release supports any older version, which could be a step to it."""
         return self.at_least < self.below
 
 
@@ -93,11 +89,7 @@ def refusal_blocker(
     lowest: Version,
     intermediate: IntermediateVersion | None,
 ) -> Blocker:
-    """Return the blocker that says why the start of a rollout would be refused.
-
-    `lowest` is the oldest version that the planned release supports. `intermediate` describes a
-    version that the cluster must reach first, for the remedy.
-    """
+    """Return the blocker that says why the start of a rollout would be refused."""
     code = _REFUSALS.get(refusal.rule, rollout_reasons.under_way.code)
     if code not in (older_version.code, lowest_supported.code):
         ways = refusal.ways if isinstance(refusal, Refusal) else (fix(refusal.hint),)
@@ -139,10 +131,7 @@ def visible_failures(request: PlanRequest, nodes: Iterable[PlannedNode]) -> Iter
 
 
 def command_fails(node: str, problem: str, remedy: str) -> Blocker:
-    """Return the blocker that says a planned upgrade would fail on a node, and why.
-
-    `problem` describes an upgrade command, such as install, that the node cannot run.
-    """
+    """Return the blocker for a node that cannot run a command of its turn, such as install."""
     evidence = f"the upgrade would fail on {node}: {problem}"
     return Blocker(rollout_reasons.step_failed.code, node, 0, evidence, (fix(remedy),))
 

@@ -67,10 +67,7 @@ class Forecast(Struct, frozen=True):
 
 
 def forecast_rollout(snapshot: FormedSnapshot, rollout: Rollout, turn_ms: int) -> Forecast:
-    """Predict the batches of a rollout that has not begun, and when each begins.
-
-    Every node upgrade is assumed to succeed, and to take `turn_ms`.
-    """
+    """Predict a new rollout's batches and their starts, if each turn succeeds in `turn_ms`."""
     view = with_rollout(_all_up(snapshot), rollout)
     record = view.record
     order = sorted(pending_members(view), key=lambda one: not is_first(snapshot.members[one.id]))
@@ -120,10 +117,7 @@ def _all_up(snapshot: FormedSnapshot) -> FormedSnapshot:
 
 
 def _upgraded(snapshot: RolloutSnapshot, rollout: Rollout, names: Sequence[str]) -> RolloutSnapshot:
-    """Return a copy of the snapshot in which the rollout has upgraded these members.
-
-    The upgrade is only simulated, for the forecast of a rollout.
-    """
+    """Return a copy of the snapshot in which the rollout has upgraded these members."""
     members, turn, version = dict(snapshot.members), f"{rollout.id}.1", rollout.version
     for name in names:
         progress = TurnProgress(turn, version, members[name].installed, state=TurnState.ENDED)
@@ -145,11 +139,7 @@ class _Queue:
         return bool(self._all)
 
     def take(self, count: int) -> tuple[tuple[str, ...], After]:
-        """Remove the next batch of up to `count` members from the queue.
-
-        The result has the members' names, and what the following batch must wait for: either for
-        one member of this batch to be back, or for all earlier node upgrades to end.
-        """
+        """Remove a batch of up to `count` names; return it and what the next one must wait for."""
         waiting = self._zones[batch_zone(self._rollout, next(iter(self._all.values())))]
         first = waiting.popleft()
         others = len([*islice(companions(self._record, first, waiting), count)])

@@ -46,10 +46,7 @@ class PlannedConversion(Struct, frozen=True):
 
 
 def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, ...]:
-    """Return the hooks, such as migrations, that an upgrade to `version` would run.
-
-    Only hooks that some member has already reported can be listed.
-    """
+    """Return the hooks that an upgrade to `version` would run, as far as members report them."""
     if not is_formed(snapshot):
         return ()
     record = snapshot.record
@@ -70,10 +67,7 @@ def planned_hooks(snapshot: Snapshot, version: Version) -> tuple[PlannedHooks, .
 
 
 def planned_conversions(snapshot: Snapshot, request: PlanRequest) -> tuple[PlannedConversion, ...]:
-    """Predict how a planned upgrade would convert the shared data, and how long that would take.
-
-    The result has one entry for each collection that has documents.
-    """
+    """Predict how and how long a planned upgrade would convert each collection with documents."""
     rehearsed = {rehearsal.collection: rehearsal for rehearsal in request.rehearsals}
     conversions = []
     for collection in conversion_progress_to(snapshot, request.version, snapshot.now_ms):
@@ -88,10 +82,7 @@ def planned_conversions(snapshot: Snapshot, request: PlanRequest) -> tuple[Plann
 def _estimate_by_last_conversion(
     collection: CollectionProgress, record: ClusterRecord
 ) -> float | None:
-    """Estimate how long a collection takes to convert, from the current or last conversion.
-
-    The result is in seconds, or None if no conversion gives a speed to estimate from.
-    """
+    """Estimate a collection's seconds from the speed of its latest conversion; None without one."""
     if not collection.left:
         return 0.0
     if record.data != record.acting:

@@ -97,11 +97,7 @@ class Plan(Struct, frozen=True):
 
 
 def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
-    """Work out what an upgrade would do and what would block it, without changing anything.
-
-    Raises:
-        UnknownMemberError: The request asks to skip a node that is not a member.
-    """
+    """Predict an upgrade and its blockers. Skipping an unknown node raises `UnknownMemberError`."""
     record, version, strategy = snapshot.record, request.version, request.strategy
     announced = (
         member.lowest for member in snapshot.members.values() if member.installed == version

@@ -17,12 +17,9 @@ from peerupgrade.core.refusals import ephemeral_text
 def monitoring_warnings(
     snapshot: Snapshot, members: Iterable[Member], strategy: Strategy, version: Version | None
 ) -> tuple[str, ...]:
-    """Return warnings about the safeguards that a planned rollout lacks.
+    """Warn if a planned rollout of `members` lacks health checks, a soak time or a bake time.
 
-    The safeguards are health checks, a wait after each node (soak time), and a wait after the last
-    node before the acting version rises (bake time). `members` are the members to upgrade.
-    `version` is None if the acting version will not rise afterwards, as when the nodes are only
-    restarted.
+    `version` is None if the acting version will not rise afterwards, as after mere restarts.
     """
     upgraded, warnings = list(members), []
     if blind := [member.id for member in upgraded if member.health is None]:

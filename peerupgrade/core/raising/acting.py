@@ -199,10 +199,7 @@ class MasterKnowledge(Struct, frozen=True):
 
 
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
-    """Return the master's next change of the cluster's versions; None if none is possible.
-
-    The module `blockers` explains what the master waits for if the result is None.
-    """
+    """Return the master's next change of the versions, or None while there are `blockers`."""
     record = snapshot.record
     if record is None:
         return None
@@ -345,10 +342,7 @@ def _continue_repartition(
 
 
 def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
-    """Return the cluster record for a store that is trusted again after it may have lost writes.
-
-    Any progress that the lost writes may have made invalid is reset.
-    """
+    """Return the record of a verified store, without progress that lost writes may have voided."""
     # The store may have lost a member with an older release (R50).
     record = replace(record, bake=None, level_bake=None, schema_bakes=())
     # mutant: R13v

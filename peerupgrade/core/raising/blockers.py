@@ -57,10 +57,7 @@ _RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed sw
 
 
 def lowest_installed(snapshot: Snapshot) -> Version | None:
-    """Return the lowest installed version of all members, whether reachable or not.
-
-    That is the version to which the acting version rises next.
-    """
+    """Return the lowest installed version of all members, whether reachable or not."""
     installed = groups.by_installed(snapshot)
     return installed[0][0] if installed else None
 
@@ -108,10 +105,7 @@ def _blocking_members(snapshot: Snapshot) -> Sequence[Member]:
 
 
 def blocking_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of the members that keep the acting version from rising.
-
-    That includes members that have not yet confirmed the present acting version.
-    """
+    """Name the members that block a raise, including those yet to confirm the acting version."""
     if not is_formed(snapshot):
         return frozenset()
     record = groups.record_without_turns(snapshot)
@@ -129,11 +123,7 @@ def _is_blocking(record: FormedRecord, target: Version | None, member: Member) -
 
 
 def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
-    """Return the version that the acting version would rise to; None if there are no members.
-
-    That is normally the lowest installed version, so it may equal the acting version. Once a rise
-    has been announced, it is the announced version.
-    """
+    """Return the announced version, or else the lowest installed one; None without members."""
     if record.is_raising:
         return record.floor
     lowest = lowest_installed(snapshot)
@@ -145,11 +135,7 @@ def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
 
 
 def is_switch_refused(snapshot: Snapshot) -> bool:
-    """True if a member's program has failed to switch to the lower version of a downgrade.
-
-    The result is true only while the master can still undo that downgrade by raising the acting
-    version again (R47).
-    """
+    """True if a member fails to switch in a downgrade that the master can still undo (R47)."""
     record = snapshot.record
     return record is not None and any(
         _refuses_downgrade(snapshot, record, member) for member in _blocking_members(snapshot)
@@ -251,11 +237,7 @@ def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
 def _raise_blockers(
     snapshot: Snapshot, now_ms: int, candidates: Collection[Member]
 ) -> Iterator[Blocker]:
-    """Yield what keeps the acting version from rising.
-
-    Only the members in `candidates` are examined, so it must include every member that may be a
-    cause.
-    """
+    """Yield what blocks a raise; `candidates` must include every member that may be a cause."""
     if not is_formed(snapshot):
         yield from forming_blockers(snapshot, now_ms)
         return
@@ -352,11 +334,7 @@ def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
 
 
 def program_blockers(snapshot: Snapshot) -> list[Blocker]:
-    """Return a blocker for each member whose program is not known to be healthy (R33).
-
-    A member counts only if it serves, and if its settings require a healthy program before the
-    acting version rises.
-    """
+    """Return a blocker for each serving member whose program `holds_acting_version` (R33)."""
     return list(_program_blockers(_blocking_members(snapshot)))
 
 
@@ -401,11 +379,7 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
 
 
 def must_confirm(record: ClusterRecord, member: Member) -> bool:
-    """True if the cluster waits for this member to confirm the acting version (R13).
-
-    A member confirms by reporting that its program has switched to that version, and that older
-    operations have ended. Members that do not serve are not waited for.
-    """
+    """True if this member serves, so the cluster waits for it to confirm its switch (R13)."""
     if member.operating_revision >= record.raised_revision:  # mutant: R13
         return False
     if member.membership is not MembershipState.SERVING:
@@ -431,17 +405,10 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
 def conversion_blockers(
     snapshot: Snapshot, now_ms: int, audited: AbstractSet[str] = frozenset()
 ) -> list[Blocker]:
-    """Return why shared data does not count as converted yet, after all members have switched.
+    """Return what keeps the data version from rising.
 
-    The data version, the oldest version whose formats may be in use, cannot rise while there are
-    any such blockers.
-
-    Args:
-        snapshot: The state, read after all members had confirmed the acting version. From then on,
-            the number of documents in older formats only falls.
-        now_ms: The time on the store's clock.
-        audited: The collections, or parts of them, in which a complete scan has found no older
-            document.
+    `snapshot` was read after all members had confirmed the acting version, so its counts of older
+    documents can only fall. `audited` has the parts in which a complete scan has found none.
     """
     record = snapshot.record
     if record is None:

@@ -170,11 +170,7 @@ def _activity_obstacles(
 
 
 def _is_requested_by_rollout(record: ClusterRecord) -> bool:
-    """True if a rollout has asked to lower the acting version, rather than an operator directly.
-
-    A rollout that installs an older release makes this request once all members have got the
-    release ready, for example by downloading it.
-    """
+    """True if a rollout, whose members have prepared the older release, asked for the downgrade."""
     is_preparing = record.rollout is not None and record.rollout.phase is RolloutPhase.PREPARING
     return is_preparing and record.downgrade is not None
 
@@ -295,13 +291,9 @@ class RequestDowngrade(Struct, frozen=True):
 def request_downgrade(
     snapshot: Snapshot, command: RequestDowngrade, rollout: Rollout | None = None
 ) -> SetDowngrade:
-    """Return the request to the store that makes the master lower the acting version.
+    """Return the request to lower the acting version, or raise `RefusedError` with all obstacles.
 
-    If a `rollout` is given, it begins with the same write that lowers the version, and installs the
-    older release.
-
-    Raises:
-        RefusedError: Something forbids the downgrade; the message lists all obstacles.
+    A `rollout` of the older release begins with the same write that lowers the version.
     """
     target, record = command.version, snapshot.record
     check_obstacles(requested_obstacles(record) or obstacles(snapshot, target))
@@ -335,10 +327,7 @@ def check_obstacles(found: Sequence[Obstacle]) -> None:
 
 
 def enforce_formats(snapshot: Snapshot, record: ClusterRecord, target: Version) -> ClusterRecord:
-    """Return the cluster record changed to forbid writing shared data that `target` cannot read.
-
-    This is the first step in lowering the acting version to `target`.
-    """
+    """Begin a downgrade: return a record that forbids writing data that `target` cannot read."""
     assert record.downgrade is not None
     known = {version for view in snapshot.collections.values() for version in view.counts}
     for member in snapshot.members.values():
@@ -382,10 +371,7 @@ def lower_acting(record: FormedRecord, target: Version, now_ms: int) -> ClusterR
 
 
 def refuse_downgrade(record: ClusterRecord, why: str, now_ms: int) -> ClusterRecord:
-    """Return the cluster record with the request for a downgrade removed.
-
-    A rollout that asked for the downgrade is paused, with `why` as its reason.
-    """
+    """Return the record without its downgrade, and with any rollout for it paused for `why`."""
     rollout = record.rollout
     if rollout is not None and _is_requested_by_rollout(record):
         reason = f"the acting version cannot be lowered, because {why}"

@@ -11,13 +11,9 @@ from peerupgrade.core.raising.undisturbed import bake_ms
 
 
 def require_level(snapshot: Snapshot, level: int, what: str) -> None:
-    """Refuse a feature of peerupgrade that not all nodes of the cluster may understand yet.
+    """Raise `RefusedError` if the feature `what` needs a higher protocol level than is in use.
 
-    The feature needs `level` of the protocol between nodes. A master with an older release of
-    peerupgrade would ignore it (R36). `what` names the feature in the message.
-
-    Raises:
-        RefusedError: The cluster uses a lower level; the hint says how it rises.
+    A master with an older release of peerupgrade would ignore the feature (R36).
     """
     record = snapshot.record
     if record is None or record.level >= level:  # mutant: R36 gate
@@ -58,12 +54,7 @@ def next_level(snapshot: Snapshot) -> int | None:
 
 
 def level_laggards(snapshot: Snapshot) -> list[str]:
-    """List the members that keep the cluster from moving to the next protocol level.
-
-    The protocol between nodes has numbered levels, and the cluster moves on only when every member
-    has confirmed the current level. The list has the members that have not confirmed it. It is
-    empty unless every member's release of peerupgrade speaks a higher level.
-    """
+    """List the members yet to confirm the protocol level, if all of them speak a higher one."""
     record = snapshot.record
     if record is None or not speaks_higher_level(snapshot, record):
         return []

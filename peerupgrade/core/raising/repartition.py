@@ -97,9 +97,6 @@ def close_writes(record: ClusterRecord) -> ClusterRecord:
 
 
 def open_layout(record: ClusterRecord) -> ClusterRecord:
-    """Return the cluster record changed to allow writes of shared data to its new partitions.
-
-    Writes were stopped for a moment, because the number of partitions is changing.
-    """
+    """Return the cluster record changed to allow writes of shared data to its new partitions."""
     assert record.repartition is not None
     return replace(record, layout=record.layout + 1, partitions=record.repartition.to)

@@ -32,10 +32,7 @@ _SETBACKS_MAX = 3  # a bake time that has started over so often needs an operato
 
 @reason("`peerupgrade release`", Trait.EXPECTED)
 def hold(record: ClusterRecord) -> Blocker:
-    """An operator holds the acting version.
-
-    The acting version does not rise until the hold is released or expires.
-    """
+    """An operator holds the acting version."""
     held, release = record.hold, held_release(record)
     assert held is not None
     evidence = f"{held.by} holds the acting version: {held.shown_reason}"
@@ -148,10 +145,7 @@ def no_record() -> Blocker:
 
 @reason("Start them.", Trait.EXPECTED)
 def forming(record: ClusterRecord, present: int) -> Blocker:
-    """A new cluster waits for its first nodes.
-
-    `present` is the number of nodes that have joined so far.
-    """
+    """A new cluster waits for its first nodes."""
     return Blocker(
         forming.code,
         "",
@@ -192,10 +186,7 @@ def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
 
 
 def refusal_text(kind: str, rule: str) -> str:
-    """Say that the store has refused a decision of the master.
-
-    `kind` is the kind of the decision, and `rule` names the store's reason for refusing it.
-    """
+    """Say that the store has refused a `kind` of decision of the master by `rule`."""
     return f"the store refuses the master's decision {kind!r} by its rule {rule}: {rule_text(rule)}"
 
 

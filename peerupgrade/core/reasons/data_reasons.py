@@ -46,10 +46,7 @@ def converting(record: ClusterRecord, subject: str, evidence: str, way: Way) -> 
 
 
 def data_version_pending(record: ClusterRecord) -> Blocker:
-    """Return the blocker for shared data that the master has yet to declare fully converted.
-
-    It does so by raising the data version. This blocker is used when no other reason is known.
-    """
+    """Return the blocker for a data version that has yet to rise, if no other reason is known."""
     return converting(
         record,
         "",
@@ -62,11 +59,8 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
 def partitions_missing(first: int, last: int, partitions: int) -> Blocker:
     """A partition of the shared data does not answer.
 
-    Args:
-        first: The first of some consecutive partitions that do not answer, which usually are on one
-            server.
-        last: The last of them.
-        partitions: The total number of partitions. Each has its share of a Redis Cluster's slots.
+    `first` to `last` of all `partitions` are silent. They usually are on one server, because each
+    has its share of a Redis Cluster's slots.
     """
     is_one = first == last
     what = f"partition {first}" if is_one else f"partitions {first} to {last}"
@@ -102,11 +96,7 @@ def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Block
 
 @reason("Install an older release there first.")
 def too_old(name: str, lowest: Version, found: Version) -> Blocker:
-    """A new cluster has found shared data that is too old for a member.
-
-    The data has the format of the version `found`, which is below `lowest`, the oldest version that
-    the member supports.
-    """
+    """A new cluster has found shared data that is too old for a member."""
     words = f"install a release that supports {found}, and upgrade it once the cluster has formed"
     return Blocker(
         too_old.code,
@@ -119,10 +109,7 @@ def too_old(name: str, lowest: Version, found: Version) -> Blocker:
 
 @reason("Install the newer release there.", code="data_too_new")
 def too_new(name: str, installed: Version, found: Version) -> Blocker:
-    """A new cluster has found shared data that is too new for a member.
-
-    The data has the format of the version `found`, which is above the member's installed version.
-    """
+    """A new cluster has found shared data that is too new for a member."""
     return Blocker(
         too_new.code,
         name,
@@ -145,10 +132,7 @@ def records_left(collection: CollectionProgress, record: ClusterRecord) -> Block
 
 
 def scan_pending(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
-    """Return the blocker for a collection that seems converted, but has yet to be checked.
-
-    The master checks it by scanning all its documents for older formats.
-    """
+    """Return the blocker for a collection that seems converted, but has yet to be checked."""
     evidence = f"{collection.collection}: {_progress_text(collection)}, a final scan is running"
     return converting(record, collection.collection, evidence, wait("wait: it takes a moment"))
 
@@ -220,10 +204,7 @@ def _parked_ways(collection: str, key: str) -> Ways:
 
 
 def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str]) -> Blocker:
-    """Return the blocker for a hook, such as a migration, that has begun but not succeeded.
-
-    `able` names the members that can run it.
-    """
+    """Return the blocker for a hook that has begun, and that the `able` members can run."""
     state, code, kind = hook.state, migration.code, "migration"
     if state.phase == HookPhase.BEFORE:
         code, kind = before_step.code, "hook"
@@ -263,10 +244,7 @@ def _ways_out(hook: HookState) -> Ways:
 def hooks_not_begun(
     phase: HookPhase, version: Version, record: ClusterRecord, able: Collection[str]
 ) -> Blocker:
-    """Return the blocker for a version whose hooks, such as migrations, have not begun.
-
-    `able` names the members that can run them.
-    """
+    """Return the blocker for hooks that have not begun, and that the `able` members can run."""
     kind = before_step if phase is HookPhase.BEFORE else migration
     return kind(version, record.floor_at_ms, _await_runners(able, version), is_passing=bool(able))
 

@@ -65,10 +65,7 @@ def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocke
 
 
 def no_quorum(name: str, locks: Sequence[Failed], since_ms: int) -> Blocker:
-    """Return the blocker that says that too few lock servers answer to elect a master.
-
-    `locks` has the error of each server that failed.
-    """
+    """Return the blocker for too few lock servers, given the error of each that has failed."""
     reasons = "; ".join(dict.fromkeys(lock.reason for lock in locks))
     evidence = "too few lock servers answer to elect a master"
     refused = dict.fromkeys(lock.hint for lock in locks if lock.refused)

@@ -551,10 +551,7 @@ def sampling(unhealthy: Blocker) -> Blocker:
 
 
 def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
-    """Return the blocker for an upgraded member that has paused the rollout by being unreachable.
-
-    `why` is the text that describes the problem to operators.
-    """
+    """Return the blocker for an upgraded member that is unreachable, and pauses the rollout."""
     assert rollout.pause is not None
     again, *others = _choices(start(member.id), rollout)
     ways = (again, exclude(member.id), *others)
@@ -587,10 +584,7 @@ def soaking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
 
 @reason("Wait.", Trait.EXPECTED, code="stage")
 def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blocker:
-    """Upgraded nodes must run for a while before the next stage.
-
-    `upgraded` is the number of nodes upgraded so far, and the wait ends at `until_ms`.
-    """
+    """Upgraded nodes must run for a while before the next stage."""
     return Blocker(
         in_stage.code,
         "",
@@ -618,10 +612,7 @@ def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     code="probation",
 )
 def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
-    """The new version behaves provisionally before the acting version rises.
-
-    During this trial period, which ends at `until_ms`, its new behaviour can still be taken back.
-    """
+    """The new version behaves provisionally before the acting version rises."""
     return Blocker(
         on_probation.code,
         "",
@@ -634,10 +625,7 @@ def on_probation(probation: Probation, until_ms: int, now_ms: int) -> Blocker:
 
 @reason("Wait for the window, or change it.", Trait.EXPECTED)
 def window_closed(rollout: Rollout, begins_ms: int, now_ms: int) -> Blocker:
-    """The rollout waits for its start time or for a maintenance window.
-
-    `begins_ms` is when nodes may next be upgraded.
-    """
+    """The rollout waits for its start time or for a maintenance window."""
     windows, not_before = rollout.strategy.windows, rollout.strategy.not_before
     when, change, since_ms = [], [], rollout.started_at_ms
     if not_before:

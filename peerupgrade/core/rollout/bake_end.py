@@ -35,11 +35,7 @@ class EndBake(Struct, frozen=True):
 
 
 def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
-    """Return the request that ends the bake time of every version, level and contraction.
-
-    Raises:
-        RefusedError: No bake time is running.
-    """
+    """Return the request that ends all bake times; raise `RefusedError` if none is running."""
     if not is_formed(snapshot):
         raise _no_bake(None)
     record, now_ms, of_rollout = snapshot.record, snapshot.now_ms, rollout_bake(snapshot)

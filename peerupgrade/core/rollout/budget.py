@@ -98,11 +98,7 @@ def slot_budget(snapshot: RolloutSnapshot, member: Member, liveness: Liveness = 
 
 
 def members_down_in_store(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members that the store counts as down.
-
-    These are the members that have not confirmed the acting version, and those for which a rollout
-    or a script holds a slot.
-    """
+    """Return the members that have a slot, or have not confirmed the acting version."""
     return unconfirmed_members(snapshot).union(snapshot.slots)
 
 
@@ -123,21 +119,13 @@ def rollout_budget(snapshot: RolloutSnapshot) -> int:
 
 
 def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members a rollout may upgrade before it stops for a review.
-
-    It stops after its canaries, the first few nodes, and at the end of each stage, a configured
-    number or percentage of members.
-    """
+    """Return how many more members may be upgraded before the canaries or the stage are done."""
     # mutant: STAGE
     return min((canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout)))
 
 
 def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members a rollout may upgrade before its canary pause.
-
-    That is the pause after the first few nodes. If the rollout has no such pause, the result is the
-    size of the cluster.
-    """
+    """Return how many members may be upgraded before the canary pause; all if there is none."""
     canary = rollout.strategy.canary
     # mutant: turn first
     return max(0, canary - len(upgraded_names(snapshot))) if canary else len(snapshot.members)

@@ -20,12 +20,10 @@ _OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
 
 
 def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Turn:
-    """Return the order for a node upgrade marked as given up, so that the member serves again.
+    """Return a turn that is marked as given up, so that its member serves again.
 
-    Args:
-        turn: The master's order for the node upgrade.
-        now: Whether to interrupt the running step.
-        restores: Whether the member first returns to the last good release.
+    With `now`, the running step is interrupted. With `restores`, the member first returns to the
+    last good release.
     """
     return replace(turn, abandoned=True, interrupts=turn.interrupts + now, restores=restores)
 
@@ -33,14 +31,7 @@ def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Tu
 def skip_member(
     snapshot: Snapshot, rollout: Rollout, node: str, *, now: bool = False, restores: bool = False
 ) -> Rollout:
-    """Return the rollout with a member left out, giving up that member's upgrade if it has begun.
-
-    With `now`, the running step of that upgrade is interrupted. With `restores`, the member first
-    returns to the last good release.
-
-    Raises:
-        UnknownMemberError: There is no such member.
-    """
+    """Leave a member out and apply `abandon_turn` to its turn, or raise `UnknownMemberError`."""
     check_member(snapshot, rollout, node)
     turn, skipped = rollout.turn_of(node), tuple(sort_naturally({*rollout.skipped, node}))
     rollout = replace(lift_pause_of(rollout, node), skipped=skipped)
@@ -71,11 +62,7 @@ def with_rollout(snapshot: FormedSnapshot, rollout: Rollout) -> RolloutSnapshot:
 
 
 def leave_out(snapshot: Snapshot, rollout: Rollout, names: Collection[str]) -> Rollout:
-    """Return a rollout that has not begun yet, changed so that it skips the named members.
-
-    Raises:
-        UnknownMemberError: A name is unknown.
-    """
+    """Return a new rollout that skips the named members, or raise `UnknownMemberError`."""
     for name in names:
         check_member(snapshot, rollout, name)
     return replace(rollout, skipped=tuple(sort_naturally({*rollout.skipped, *names})))
@@ -107,19 +94,12 @@ def check_has_effect(rollout: Rollout, changes: Changes) -> None:
 
 
 def check_member(snapshot: Snapshot, rollout: Rollout, node: str) -> None:
-    """Check that a node is a member, or is being upgraded by the rollout.
-
-    Raises:
-        UnknownMemberError: There is no such member.
-    """
+    """Raise `UnknownMemberError` unless a node is a member, or has a turn in the rollout."""
     if node not in snapshot.members and rollout.turn_of(node) is None:
         raise UnknownMemberError(node)
 
 
 def replace_turn(rollout: Rollout, turn: Turn) -> Rollout:
-    """Return the rollout with its order to upgrade one member replaced by `turn`.
-
-    The member is the one that `turn` names.
-    """
+    """Return the rollout with `turn` in place of that member's previous turn."""
     turns = tuple(turn if other.node == turn.node else other for other in rollout.turns)
     return replace(rollout, turns=turns)

@@ -267,10 +267,7 @@ def _roll_back_ended(
     record: FormedRecord,
     command: _RolloutCommand,
 ) -> Rollout:
-    """Return a rollout that undoes the last one, for a command given while none is running.
-
-    Only the command to abort with a rollback is possible then. Any other raises `RefusedError`.
-    """
+    """Return the rollback of a rollout that has ended; any other command raises `RefusedError`."""
     last, start = record.rollout_end, run(Act.ROLL_OUT, A_WORKING_RELEASE).to("begin one")
     if last is None or not isinstance(command, AbortRollout) or not command.rollback:
         raise Refusal("no rollout is under way", Rule.NO_ROLLOUT, *_undo(snapshot), start)
@@ -466,10 +463,7 @@ def _already_aborted(rollout: Rollout) -> Refusal:
 
 
 def _check_affects_rollback(rollout: Rollout, changes: Changes) -> None:
-    """Refuse a change of options that would have no effect, because a rollback is running.
-
-    A rollback ignores waiting times, maintenance windows and the pause after the first nodes.
-    """
+    """Refuse options that a running rollback would ignore: waits, windows and canaries."""
     if not rollout.phase.is_careful and not IN_ROLLBACK & set(changes):
         raise Refusal(
             f"the rollout to {rollout.version} is being rolled back, which this does not affect",

@@ -14,19 +14,12 @@ from peerupgrade.core.raising.acting import Decision, DecisionKind
 
 
 def changed(kind: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs: str) -> Decision:
-    """Return the master's decision to store a changed rollout; `inputs` is its reason.
-
-    `kind` names the change. It goes into the cluster's history, together with the reason.
-    """
+    """Return the decision to store a rollout, with its `kind` and reason for the history."""
     return Decision(kind, replace(record, rollout=rollout), inputs)
 
 
 def paused_by(record: ClusterRecord, rollout: Rollout, by: str, why: str, now_ms: int) -> Decision:
-    """Return the master's decision to pause a rollout.
-
-    `by` names the node, or the option of the rollout, that caused the pause. `why` is the reason
-    that operators see.
-    """
+    """Return the decision to pause a rollout; `by` is the node or the option that caused that."""
     paused = replace(rollout, pause=Hold(by, why, now_ms))
     return changed(DecisionKind.ROLLOUT_PAUSED, record, paused, why)
 

@@ -194,11 +194,7 @@ def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowng
 
 
 def _build_before(snapshot: Snapshot, record: ClusterRecord, version: Version) -> Version:
-    """Return the exact build of `version` that members had before their last upgrade.
-
-    A build is a suffix such as `+g1a2b`. `version` is returned unchanged if it already names a
-    build, or if no member had that version.
-    """
+    """Return `version` with the build, such as `+g1a2b`, that members had, unless it names one."""
     if version.build:
         return version
     last = (member.turn_progress for member in snapshot.members.values())
@@ -208,11 +204,7 @@ def _build_before(snapshot: Snapshot, record: ClusterRecord, version: Version) -
 
 
 def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obstacle]:
-    """Return everything that forbids a rollout of the older version that `command` asks for.
-
-    That includes whatever forbids lowering the acting version to it. The list is empty if the
-    rollout may start.
-    """
+    """Return all that forbids this rollout of an older version, or lowering the acting version."""
     version = command.version
     if not is_formed(snapshot) or not snapshot.verified:
         return obstacles(snapshot, version)

@@ -124,10 +124,7 @@ def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
 
 
 def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
-    """True if a rollout has begun every member's upgrade, and nothing has gone wrong.
-
-    The rollout must not be paused, and no upgraded member may have become unhealthy.
-    """
+    """True if every member's turn has begun, without a pause or an unhealthy upgraded member."""
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
     return not failed_after_upgrade(snapshot) and not members_not_back(snapshot)
@@ -136,10 +133,7 @@ def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
 def _begin_probation(
     snapshot: Snapshot, record: ClusterRecord, rollout: Rollout
 ) -> Decision | None:
-    """Return the decision to put the new version on probation, if that is due; or None.
-
-    It is due if the rollout's options ask for it, and all members have the new version.
-    """
+    """Return the decision to begin a requested probation once all have the version; or None."""
     has_probation = rollout.kind is RolloutKind.UPGRADE and rollout.strategy.probation_ms
     if not has_probation or not has_raise_ahead(snapshot):
         return None

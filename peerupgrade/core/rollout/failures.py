@@ -113,11 +113,7 @@ def _pause(
 def _handle_failed_after_upgrade(
     snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
 ) -> Decision | None:
-    """Return the decision to roll back or pause, because an upgraded member has failed.
-
-    A member has failed if it has been unhealthy or down for a while. The result is None if no new
-    decision is needed.
-    """
+    """Decide to roll back or pause if an upgraded member stays unhealthy or down; or None."""
     record, failed = snapshot.record, failed_names(snapshot, liveness)
     rollout = record.rollout
     if rollout.kind is RolloutKind.DOWNGRADE and (rollout.turns or awaiting_repair(snapshot)):
@@ -269,9 +265,6 @@ def _roll_back(
 def _leave_out(
     snapshot: Snapshot, rollout: Rollout, node: str, *, restores: bool = False
 ) -> Rollout:
-    """Return the rollout with a member skipped because its upgrade has failed.
-
-    With `restores`, the member first returns to the last good release.
-    """
+    """Return the rollout with a failed member skipped; see `abandon_turn` for `restores`."""
     skipped = skip_member(snapshot, rollout, node, restores=restores)
     return replace(skipped, failed=tuple(dict.fromkeys((*rollout.failed, node))))

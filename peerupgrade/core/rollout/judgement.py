@@ -44,10 +44,7 @@ class Judgement:
     _samples: Mapping[str, tuple[Sample, ...]] = field(default_factory=dict)
 
     def reconcile(self, now: float) -> list[Effect]:
-        """Start or stop measuring this node's checks, such as error rates, as the rollout needs.
-
-        They are measured from the end of the node's upgrade to the end of the rollout.
-        """
+        """Measure this node's checks from the end of its turn to the end of the rollout."""
         turn = self._turn_to_judge()
         if turn == self._turn:
             return []
@@ -78,22 +75,14 @@ class Judgement:
         return progress.turn if has_it and is_work_of(rollout, progress) else ""
 
     def measure(self) -> list[Effect]:
-        """Request one new measurement of each check, such as the error rate, on this node.
-
-        If a check compares this node with nodes of another version, a few of those are measured,
-        too.
-        """
+        """Request a sample of each check here, and on a few other nodes for those that compare."""
         self._call += 1
         compares = any(check.at_most_times is not None for check in self.checks)
         others = sort_naturally(self.others())[:_COMPARED] if compares else []
         return [MeasureChecks(self._call, self.membership.config.id, tuple(others))]
 
     def measured(self, now: float, call: int, samples: Mapping[str, Sample]) -> list[Effect]:
-        """Add one sample of each check, and update the program's health from the results.
-
-        `samples` has the new measurements, such as an error rate, by the name of their check.
-        `call` is the number of the request to measure; results of earlier requests are ignored.
-        """
+        """Add the samples of the latest request, and update the program's health from them."""
         if call != self._call or not self._turn:
             return []
         self._samples = {

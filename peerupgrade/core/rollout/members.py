@@ -70,11 +70,7 @@ def _is_listed(member: Member) -> bool:
 
 
 def turn_order(member: Member, master: str, strategy: Strategy) -> tuple[_Rank, NaturalKey]:
-    """Return the key that sorts members into the order in which a rollout upgrades them.
-
-    `master` is the master's name, and `strategy` has the rollout's options. The master comes late,
-    and the members' names break ties.
-    """
+    """Return the key that sorts members for their turns: by `_rank`, and then by name."""
     return _rank(member, master, strategy), natural_key(member.id)
 
 
@@ -106,10 +102,7 @@ def is_last(member: Member) -> bool:
 
 @once_for_each
 def pending_members(snapshot: Snapshot) -> Sequence[Member]:
-    """List the members that still wait for their upgrade or rollback in the current rollout.
-
-    They are sorted in the rollout's normal order. Without a rollout, the list is empty.
-    """
+    """List the members of `pending_names` in the rollout's normal order."""
     places, under_way = _by_place(snapshot), names_in_turn(snapshot)
     pending: list[Member] = []
     for place in sorted(places):
@@ -119,10 +112,7 @@ def pending_members(snapshot: Snapshot) -> Sequence[Member]:
 
 @once_for_each
 def pending_names(snapshot: Snapshot) -> frozenset[str]:
-    """Return the names of members that the current rollout has yet to begin to change.
-
-    They wait for their upgrade or rollback. Without a rollout, the set is empty.
-    """
+    """Name the members that still wait for their upgrade or rollback, if there is a rollout."""
     return frozenset[str]().union(*_by_place(snapshot).values()) - names_in_turn(snapshot)
 
 
@@ -248,10 +238,7 @@ def runs_good_release(record: FormedRecord, rollout: Rollout, member: Member) ->
 
 
 def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
-    """Return a key that sorts members by when a rollout changed them, the most recent first.
-
-    It is () for a member that the rollout has not changed.
-    """
+    """Return a key that sorts the most recently changed members first; () for an unchanged one."""
     progress = member.turn_progress
     if progress is None or not is_work_of(rollout, progress):
         return ()
@@ -259,10 +246,7 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
 
 
 def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
-    """True if a member's latest upgrade or task was ordered by this rollout.
-
-    `progress` is what the member has reported about that upgrade or task; None if it has had none.
-    """
+    """True if a member's latest upgrade or task, if any, was ordered by this rollout."""
     if progress is None or rollout.kind.keeps_versions:
         return _is_in(rollout, progress)
     return version_replaced(rollout, progress) is not None
@@ -290,10 +274,7 @@ def version_before(rollout: Rollout, member: Member) -> Version | None:
 
 
 def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None:
-    """Return the version that a node had before this rollout, from its reported progress.
-
-    The result is None if that progress is not of an upgrade or rollback in this rollout.
-    """
+    """Return the version that a node had before its turn in this rollout; None without a turn."""
     if not (_is_in(rollout, progress) or _is_inherited(rollout, progress)):
         return None
     if progress.is_restoring:
@@ -380,10 +361,7 @@ def _is_upgraded(record: RolloutRecord, member: Member) -> bool:
 def _names_where(
     snapshot: Snapshot, test: Callable[[RolloutRecord, Member], bool]
 ) -> frozenset[str]:
-    """Return the names of the members for which `test(record, member)` is true.
-
-    `record` is the cluster record. The result is empty if no rollout is in progress.
-    """
+    """Name the members for which `test(record, member)` is true, if there is a rollout."""
     if not has_rollout(snapshot):
         return frozenset()
     return groups.names_where(snapshot, test, groups.record_without_turns(snapshot))

@@ -157,11 +157,7 @@ class NodePreparation:
     def ended(
         self, now: float, order: TurnStepOrder, outcome: StepOutcome, note: str
     ) -> list[Effect]:
-        """Report to the store whether this node has got a release ready.
-
-        This is called when the step that `order` started has ended, and `note` is the step's
-        output. The result of an order that is no longer running is ignored.
-        """
+        """Report the end of a prepare step and its output `note`, if `order` is still running."""
         if order != self.running:
             return []
         self.running, note = None, short_note(note)
@@ -177,10 +173,7 @@ class NodePreparation:
 
 
 def _is_for(progress: TurnProgress | None, turn: Turn | None) -> bool:
-    """True if `progress` is about the master's order `turn` to get a release ready.
-
-    It must also be about the order's current attempt, and not an earlier one.
-    """
+    """True if `progress` is about the current attempt of the preparation `turn`."""
     if progress is None or turn is None:
         return False
     return (progress.turn, progress.attempt) == (turn.id, turn.attempt)

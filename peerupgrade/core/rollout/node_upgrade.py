@@ -138,11 +138,7 @@ class NodeUpgrade:
         return self._save(self._with_initial_state(retried))
 
     def _with_initial_state(self, progress: TurnProgress) -> TurnProgress:
-        """Return the progress of a node upgrade with its step marked as running or as waiting.
-
-        A step waits if an operator must do it, because the node has no command to install or
-        restart.
-        """
+        """Mark the step as running, or as waiting for an operator if the node has no command."""
         config = self.membership.config
         if progress.step is TurnStep.INSTALL:
             waits = not config.installs and not self._is_installed(progress)
@@ -152,10 +148,7 @@ class NodeUpgrade:
         return replace(progress, state=TurnState.WAITING if waits else TurnState.RUNNING)
 
     def _is_done(self, progress: TurnProgress) -> bool:
-        """True if an operator has done the step of this node's upgrade that needs manual work.
-
-        That means that the new version is installed or, for a task, that the node was restarted.
-        """
+        """True if an operator has installed the version or, for a task, has restarted the node."""
         if progress.kind.keeps_version:
             return self._started_here != _attempt_key(progress)
         return self._is_installed(progress)
@@ -293,11 +286,7 @@ class NodeUpgrade:
         return [Emit(EventName.TURN, back, f"Rolling this node {back}."), *self._save(progress)]
 
     def _read_turn(self) -> None:
-        """Look up in the cluster record whether the master has ordered this node to upgrade.
-
-        The order, or its absence, is remembered for the next steps. Nothing is read while the store
-        may have lost writes.
-        """
+        """Remember this node's turn from the record, or its absence, if the store is verified."""
         view, me = self.membership.view, self.membership.config.id
         if view is None or not view.verified or view.record is None:
             return
@@ -349,10 +338,7 @@ class NodeUpgrade:
         return [Emit(EventName.TURN, change, sentence), *self._save(progress)]
 
     def _has_passed(self, turn: Turn) -> bool:
-        """True if the installed version is already newer than the one that `turn` orders.
-
-        The result is false for rollbacks and tasks.
-        """
+        """True if `turn` is an upgrade, and the installed version is newer already."""
         view = self.membership.view
         rollout = view.record.rollout if view is not None and view.record is not None else None
         if rollout is None or turn.kind.keeps_version or turn.restores:
@@ -479,10 +465,7 @@ class NodeUpgrade:
         return restarts and takes_over and not has_done_so
 
     def _end_wait(self) -> list[Effect]:
-        """Interrupt a step of this node's upgrade that is waiting, and is no longer wanted.
-
-        A drain step, for example, could otherwise wait for days.
-        """
+        """Interrupt a waiting step that is no longer wanted, since a drain could wait for days."""
         if self._ends_wait:
             return []
         self._ends_wait = True
@@ -563,10 +546,7 @@ class NodeUpgrade:
         return [self.prober.timers.set(Timer.TURN, at_s)]
 
     def step_waits(self, order: TurnStepOrder, reason: str) -> list[Effect]:
-        """Report what the running step of this node's upgrade waits for, so operators see it.
-
-        `reason` is "" once the step continues. Nothing happens unless `order` is the running step.
-        """
+        """Report what `order` waits for, if it is the running step; "" means that it continues."""
         progress, note = self.membership.disk.newest.turn_progress, short_note(reason)
         if order != self.running or progress is None or progress.note == note:
             return []

@@ -109,10 +109,7 @@ def companions(record: RolloutRecord, first: Member, waiting: Iterable[Member]) 
 
 
 def batch_zone(rollout: Rollout, member: Member) -> str:
-    """Return the member's zone if the rollout goes zone by zone; otherwise "".
-
-    Members may be down together only if this value is the same for them.
-    """
+    """Return what members must share to be down together: their zone with `one_zone`, or ""."""
     return member.zone if rollout.strategy.one_zone else ""  # mutant: turn zone
 
 
@@ -136,10 +133,7 @@ def _goes_alone(record: ClusterRecord, member: Member) -> bool:
 def next_candidate(
     snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE
 ) -> Member | None:
-    """Return the member that a rollout would take down next; None if there is none.
-
-    The rollout's budget is ignored. Members that are not known to be alive are passed over.
-    """
+    """Return the next member that is known to be alive, ignoring the budget; or None."""
     return next(_candidates(snapshot, now_ms, liveness), None)
 
 
@@ -246,10 +240,7 @@ def _by_rank(snapshot: Snapshot, *ranks: frozenset[str]) -> Iterator[Member]:
 
 
 def is_first(member: Member) -> bool:
-    """True if a member is upgraded first, because its program fails anyway.
-
-    A member with the label `upgrade=last` is never first.
-    """
+    """True if a member goes first because its program fails anyway, unless it is labelled last."""
     return (is_broken(member) or fails_requests(member)) and not is_last(member)
 
 
@@ -268,10 +259,7 @@ def _can_be_upgraded(record: RolloutRecord, member: Member, now_ms: int) -> bool
 
 
 def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
-    """True unless a pause, a waiting time or an unhealthy node delays further upgrades.
-
-    Rollbacks do not wait for these.
-    """
+    """True unless a pause, a wait or an unhealthy node delays upgrades; rollbacks ignore these."""
     record = snapshot.record
     rollout = record.rollout
     if rollout.pause is not None or has_too_many_failures(rollout):

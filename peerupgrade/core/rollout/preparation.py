@@ -47,10 +47,7 @@ from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 
 
 def has_prepared(rollout: Rollout, member: Member, version: Version | None = None) -> bool:
-    """True if the member has got the rollout's release ready, or else the given `version`.
-
-    It is also true for a member that has no prepare step, such as a download.
-    """
+    """True if the member has prepared `version` or the rollout's release, or has no such step."""
     last = member.preparation
     if not member.prepares:
         return True
@@ -63,10 +60,7 @@ def has_prepared(rollout: Rollout, member: Member, version: Version | None = Non
 
 @once_for_each
 def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
-    """Return the names of members that must still get the rollout's release ready.
-
-    They do so in a prepare step, such as a download, before their upgrade begins.
-    """
+    """Return the names of the members that must still prepare the rollout's release."""
     unprepared = groups.names_where(snapshot, _must_prepare, groups.record_without_turns(snapshot))
     return unprepared and unprepared & pending_names(snapshot)
 
@@ -103,10 +97,7 @@ def is_all_that_is_left(snapshot: RolloutSnapshot, failed: Collection[Turn]) -> 
 
 
 def due_to_prepare(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str]:
-    """Return the members that have yet to run their prepare step, except those that are down.
-
-    That step gets the release ready, for example by downloading it, while the member serves.
-    """
+    """Return the members that have yet to run their prepare step, except those that are down."""
     unprepared = unprepared_names(snapshot)
     if not unprepared:
         return unprepared
@@ -128,10 +119,7 @@ def is_available(record: ClusterRecord, member: Member, liveness: Liveness) -> b
 
 
 def failed_preparations(snapshot: Snapshot, rollout: Rollout) -> list[Turn]:
-    """List the orders to get a release ready that have failed and need an operator.
-
-    The master gives such an order to each member that has a prepare step, such as a download.
-    """
+    """List the preparations that have failed and need an operator."""
     members = snapshot.members
     return [
         turn
@@ -166,10 +154,7 @@ def next_preparations(
 
 
 def retry_preparations(rollout: Rollout, turns: Collection[Turn], now_ms: int) -> Rollout:
-    """Return the rollout with a new attempt for each of the failed orders in `turns`.
-
-    They are orders for members to get the release ready, for example by downloading it.
-    """
+    """Return the rollout with a new attempt for each of the failed preparations in `turns`."""
     preparing = tuple(
         replace(turn, attempt=turn.attempt + 1, at_ms=now_ms) if turn in turns else turn
         for turn in rollout.preparing

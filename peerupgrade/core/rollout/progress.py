@@ -99,10 +99,7 @@ def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> f
 
 
 def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
-    """Count the members by their state in the current rollout; None if there is none.
-
-    The states are "waiting", "in_progress", "skipped" and "done".
-    """
+    """Count a rollout's members as "waiting", "in_progress", "skipped" and "done"; or None."""
     if not has_rollout(snapshot):
         return None
     record = snapshot.record
@@ -129,10 +126,7 @@ def _part(
 
 
 def _failure(rollout: Rollout, member: Member) -> TurnProgress | None:
-    """Return the progress of a member's failed attempt to get the release ready; or None.
-
-    It is returned only if this rollout has skipped the member because of that failure.
-    """
+    """Return the failed preparation for which this rollout has skipped a member; or None."""
     last = member.preparation
     if member.id not in rollout.failed or last is None or last.state is not TurnState.FAILED:
         return None

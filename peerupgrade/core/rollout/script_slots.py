@@ -24,13 +24,9 @@ from peerupgrade.core.rollout.budget import members_down_in_store
 def with_budget_left(
     snapshot: Snapshot, request: TakeSlot, liveness: Liveness = ALL_ALIVE
 ) -> TakeSlot:
-    """Return a script's request to take a node down, with its limit on down members reduced.
+    """Reduce the budget in a script's request for a slot; raise `RefusedError` if none is left.
 
-    The store enforces the limit, but does not count unreachable or unhealthy members as down. So
-    their number is subtracted here.
-
-    Raises:
-        RefusedError: Counting these members, the limit is reached already.
+    The store enforces the budget, but does not count unreachable or unhealthy members as down.
     """
     record, member = snapshot.record, snapshot.members.get(request.id)
     if record is None or member is None or request.id in snapshot.slots:

@@ -93,19 +93,13 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
 
 
 def has_slot(snapshot: Snapshot, node_id: str) -> bool:
-    """True if a rollout holds this member's slot.
-
-    A slot that an operator or a script holds does not count.
-    """
+    """True if a rollout, and not an operator or a script, holds this member's slot."""
     slot = snapshot.slots.get(node_id)
     return slot is not None and bool(slot.rollout_id)
 
 
 def slots_after(snapshot: Snapshot, request: TakeSlot | ReturnSlot, now_ms: int) -> Snapshot:
-    """Return the snapshot with the slots that a successful request has taken or returned.
-
-    The master must apply the change itself, because changes of slots are not broadcast.
-    """
+    """Apply a successful request for slots to the snapshot, since it is not broadcast."""
     slots = dict(snapshot.slots)
     for node_id in request.ids:
         slots.pop(node_id, None)

@@ -22,10 +22,7 @@ def current_stage(rollout: Rollout) -> RolloutStage | None:
 
 
 def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
-    """Return how many more members the rollout may upgrade in its current stage.
-
-    If no stage is left, the result is the size of the cluster.
-    """
+    """Return how many more members the current stage may upgrade; all if no stage is left."""
     stage, members = current_stage(rollout), len(rollout_names(snapshot))
     if stage is None:
         return len(snapshot.members)
@@ -33,10 +30,7 @@ def upgrades_left(snapshot: Snapshot, rollout: Rollout) -> int:
 
 
 def completed_stage(snapshot: Snapshot, rollout: Rollout) -> RolloutStage | None:
-    """Return the rollout's current stage if all its node upgrades are done; otherwise None.
-
-    The result is also None if no member is left for a later stage.
-    """
+    """Return the current stage if its turns are done and members are left; otherwise None."""
     if not rollout.phase.is_careful or rollout.turns or upgrades_left(snapshot, rollout):
         return None
     return current_stage(rollout) if pending_names(snapshot) else None

@@ -163,10 +163,7 @@ def _give_turns(snapshot: RolloutSnapshot, members: Collection[Member], now_ms: 
 def _prepare(
     snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int, liveness: Liveness
 ) -> Decision | None:
-    """Return the master's next decision about members getting the release ready; or None.
-
-    It orders more members to run their prepare step, such as a download, or handles a failed one.
-    """
+    """Return the decision to order more preparations, or to handle a failed one; or None."""
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, liveness)
     failed = failed_preparations(snapshot, rollout)

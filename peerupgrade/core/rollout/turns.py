@@ -87,28 +87,18 @@ def is_lost_in_restart(member: Member | None, turn: Turn, liveness: Liveness) ->
 
 
 def drain_waits(progress: TurnProgress) -> bool:
-    """True if a node's drain step has reported that it is waiting for something.
-
-    That step withdraws work from the node before its upgrade. Such a wait may take days.
-    """
+    """True if a node's drain step has reported that it is waiting, which may take days."""
     return progress.step is TurnStep.DRAIN and bool(progress.note)
 
 
 def is_over(member: Member | None, turn: Turn) -> bool:
-    """True if a node upgrade has ended, or its member has left the cluster.
-
-    In the latter case, `member` is None.
-    """
+    """True if a turn has ended, or its member is None because it has left the cluster."""
     progress = turn_progress(member, turn)
     return member is None or (progress is not None and progress.is_over)
 
 
 def goes_down(member: Member | None, turn: Turn) -> bool:
-    """True while the member is down for its upgrade, or may still go down.
-
-    The result is false once the member is returning to service, and if it has left the cluster
-    (`member` is None).
-    """
+    """True until the member returns to service in its turn, or is None because it has left."""
     progress = turn_progress(member, turn)
     return member is not None and (
         progress is None or progress.step not in (TurnStep.RETURN, TurnStep.UNDRAIN)

@@ -24,10 +24,7 @@ _POLLS_PER_CHECK = 10
 
 
 def quiet_s(nodes: int) -> float:
-    """Return for how many seconds a load test sends no queries to nodes that are switching.
-
-    Queries would take processor time from the switch to the new version, which is being measured.
-    """
+    """Return for how long switching nodes get no queries, which would take their processor time."""
     return 0.2 + nodes / 2_000
 
 
@@ -103,10 +100,7 @@ class Crowd:
             )
 
     async def ask(self, do: str, **what: Any) -> list[Any]:
-        """Call the method named `do` in all worker processes, and return their results.
-
-        `what` has the method's keyword arguments.
-        """
+        """Call the method named `do` in all worker processes, and return their results."""
         return await ask_all(self.workers, do, **what)
 
     async def install(self, names: Sequence[str], version: str, quiet_s: float = 0.0) -> float:
@@ -142,11 +136,7 @@ class Crowd:
         await self.until(reached, f"know that {version} is complete")
 
     async def marks(self, version: str) -> Marks:
-        """Return each node's event times for the switch to a version, by node and event name.
-
-        An event is a stage of the switch, such as "received" or "confirmed". The times are seconds
-        on the monotonic clock of this process.
-        """
+        """Return `NodeWorker.marks` of all nodes, on the monotonic clock of this process."""
         shares = zip(self.workers, await self.ask("marks", version=version), strict=True)
         return {k: v for worker, share in shares for k, v in worker.on_own_clock(share).items()}
 
@@ -197,15 +187,9 @@ async def gathered(
     whole: bool = False,
     module: str = "peerupgrade.lab.loadtest.worker",
 ) -> AsyncIterator[Crowd]:
-    """Start the worker processes of a load test, and yield them before they run any nodes.
+    """Start workers that run `module`, for `count` nodes, and yield them before they have any.
 
-    Args:
-        place: The store and the directory of the test.
-        count: The number of nodes.
-        processes: The number of processes that share the nodes.
-        whole: Whether the nodes have all features, including gossip and an HTTP server. In a small
-            cluster, each such node gets a process of its own.
-        module: The Python module that each process runs.
+    `whole` nodes gossip and serve HTTP. In a small cluster, each of those gets its own process.
     """
     names = [f"n{number:04}" for number in range(count)]
     alone = whole and count <= ALONE_MAX
@@ -232,10 +216,7 @@ async def begin(
 
 
 async def form(crowd: Crowd, **settings: Any) -> str:
-    """Start all nodes of a load test as a new cluster at version 1.0, and return its name.
-
-    This returns once all nodes are serving. `settings` apply to every node.
-    """
+    """Start a new cluster at 1.0 with these settings, and return its name once all nodes serve."""
     cluster = crowd.place.new_cluster()
     settings["bootstrap_expect"] = len(crowd.names)
     crowd.formed_with.update(settings, cluster=cluster)

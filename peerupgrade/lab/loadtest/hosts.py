@@ -35,11 +35,7 @@ THIS_MACHINE = Host()
 
 
 def hosts_of(names: Sequence[str], launcher: str, python: str) -> list[Host]:
-    """Return the hosts that the options of the command name.
-
-    Raises:
-        ConfigError: The launcher cannot be used.
-    """
+    """Return the hosts that the options name; raise `ConfigError` if the launcher is unusable."""
     hint = "write it as in --launcher 'kubectl exec -i {host} --'"
     try:
         words = shlex.split(launcher or SSH)

@@ -49,10 +49,7 @@ class NodeTimes:
         self.calls: Counter[str] = Counter()
 
     def mark(self, version: Version | str | None, what: str) -> None:
-        """Record the time of an event in the switch to a version, unless it is already recorded.
-
-        `what` is the name of the event, such as "confirmed".
-        """
+        """Record the time of an event in the switch to a version, unless it is already recorded."""
         self.marks[str(version)].setdefault(what, time.monotonic())
 
 
@@ -83,11 +80,7 @@ class NotedStore(StoreFilter):
         self._store.send_to_master(message)
 
     async def call(self, request: Request) -> Reply:
-        """Pass a request to the store and count it; record the time if the load test measures it.
-
-        Times are recorded for admissions, the master's election and decisions, and confirmations of
-        a version.
-        """
+        """Count a request, and time admissions, elections, decisions and confirmations."""
         notes = self._notes
         notes.calls[type(request).__name__] += 1
         match request:
@@ -184,11 +177,7 @@ NOTES: defaultdict[str, NodeTimes] = defaultdict(NodeTimes)  # by the name of th
 
 @asynccontextmanager
 async def noted(settings: Settings) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
-    """Open a node's store, broadcast and disk connections, wrapped to record event times.
-
-    Yield the wrapped connections and the underlying links to Redis servers. The times are collected
-    in `NOTES`.
-    """
+    """Open a node's connections and disk, wrapped so that they record event times in `NOTES`."""
     async with open_ports(settings) as (ports, links):
         notes = NOTES[settings.name]
         store, disk = NotedStore(ports.store, notes), NotedDisk(ports.disk, notes)

@@ -67,13 +67,7 @@ class WorkerProcess:
         _keep_alive(self.process)
 
     async def ask(self, do: str, **what: Any) -> Any:
-        """Call the method named `do` in the worker process, and return its result.
-
-        `what` has the method's keyword arguments.
-
-        Raises:
-            UnavailableError: The method has raised a `PeerUpgradeError`, or the process is lost.
-        """
+        """Call the worker's method `do`; its errors and its loss raise `UnavailableError`."""
         stdin, stdout, line = self.process.stdin, self.process.stdout, b""
         assert stdin is not None
         assert stdout is not None

@@ -83,10 +83,7 @@ def _stages(marks: Marks, last: str) -> dict[str, float]:
 
 
 def last_mark(marks: Iterable[Mapping[str, float]], what: str) -> float:
-    """Return the time at which the last node recorded the event `what`, or 0 if none did.
-
-    `marks` has one mapping for each node, from the name of an event to its time.
-    """
+    """Return the time at which the last node recorded the event `what`, or 0 if none did."""
     return max(of_node.get(what, 0.0) for of_node in marks)
 
 

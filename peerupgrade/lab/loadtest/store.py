@@ -97,11 +97,7 @@ class StorePlace:
     clusters: list[str] = field(default_factory=list)
 
     def new_cluster(self) -> str:
-        """Return a new, unique cluster name for the load test.
-
-        All these names have the same Redis Cluster hash slot, so all keys of the test are on one
-        server.
-        """
+        """Return a new cluster name with the test's hash slot, so all keys are on one server."""
         slot = slot_of(self.mark)
         names = (f"{self.mark}-{number:x}" for number in count(randbits(32)))
         self.clusters.append(next(name for name in names if slot_of(name) == slot))
@@ -113,24 +109,14 @@ class StorePlace:
 
     @asynccontextmanager
     async def connection(self, doing: str = "measure the store") -> AsyncIterator[StoreConnection]:
-        """Open a connection to the Redis server that has the keys of the test's clusters.
-
-        `doing` describes the purpose in error messages.
-
-        Raises:
-            UnavailableError, ConfigError: The server does not answer, or refuses the connection.
-        """
+        """Connect to the server with the test's keys, inside a `redis_errors` block."""
         link = self._link()
         async with aclosing(await link.connect()) as connection:
             with redis_errors(link.url, doing):
                 yield connection
 
     async def check_writes(self) -> None:
-        """Check that the store accepts writes, with an empty write that changes nothing.
-
-        Raises:
-            UnavailableError, ConfigError: The store refuses writes.
-        """
+        """Raise `UnavailableError` or `ConfigError` if the store refuses an empty write."""
         async with self.connection("write to the store") as connection:
             await connection.ask("SETRANGE", Keys(self.mark).probe, 0, "")
 

@@ -44,10 +44,7 @@ class _BareNode:
         self.switched_s = 0.0
 
     def follow(self, message: str) -> None:
-        """Acknowledge a broadcast from the process that leads the comparison nodes' switch.
-
-        If the broadcast is the order to switch, first write it to a file and record the time.
-        """
+        """Acknowledge a broadcast. The order to switch is first written to a file, and timed."""
         if message == _SWITCH:
             os.pwrite(self.file, message.encode(), 0)
             self.switched_s = time.monotonic()
@@ -55,14 +52,7 @@ class _BareNode:
 
 
 class BareNodes:
-    """The minimal comparison nodes of one load test process, which switch without any checks.
-
-    A load test times their switch of version for comparison with that of real nodes.
-
-    Args:
-        store, cluster: The URL of the store, and the name under which their keys are kept.
-        nodes: The number of such nodes in all processes together.
-    """
+    """The `_BareNode`s of one process. `nodes` is their number in all processes together."""
 
     def __init__(self, store: str, cluster: str, nodes: int) -> None:
         keys = Keys(cluster)
@@ -88,11 +78,7 @@ class BareNodes:
                 await node.connection.subscribe([self._channel], node.follow)
 
     async def raise_all(self) -> float:
-        """Lead all minimal nodes through one switch; return the monotonic time of its start.
-
-        These nodes stand in for real ones, without any safety checks. The switch is announced, and
-        is ordered once all have acknowledged that. This returns when all have confirmed it.
-        """
+        """Announce, order and await one switch; return the monotonic time of its start."""
         if self._coordinator is None:
             self._coordinator = await self._link.connect()
             await self._coordinator.subscribe([self._coordinating], self._counted.put_nowait)

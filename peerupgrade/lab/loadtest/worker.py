@@ -228,11 +228,7 @@ class NodeWorker:
                 await self._check(self.nodes[name])
 
     async def check(self) -> int:
-        """Raise the error of any node in this process that cannot continue; otherwise return 0.
-
-        Raises:
-            PeerUpgradeError: A node has failed, for example because the store refuses its requests.
-        """
+        """Raise the `PeerUpgradeError` of any node that cannot continue; otherwise return 0."""
         for name, node in self.nodes.items():
             if not self.is_cut(name):
                 await self._check(node)
@@ -290,11 +286,7 @@ class NodeWorker:
         return began_s
 
     async def marks(self, version: str) -> dict[str, dict[str, float]]:
-        """Return each node's event times for the switch to a version, by node and event name.
-
-        An event is a stage of the switch, such as "received" or "confirmed". The times are seconds
-        on the monotonic clock.
-        """
+        """Return the monotonic times of a switch, by node and by event, such as "confirmed"."""
         return {name: NOTES[name].marks[version] for name in self.nodes}
 
     async def forget(self) -> int:
@@ -323,12 +315,7 @@ class NodeWorker:
     # --- the limit --------------------------------------------------------------------------------
 
     async def start_bare(self, store: str, cluster: str, nodes: int, count: int, home: str) -> int:
-        """Start `count` minimal comparison nodes in this process, and return `count`.
-
-        These nodes switch versions without any safety checks. `nodes` is their number in all
-        processes together, `store` is the URL of the store, and `home` is the directory for their
-        files.
-        """
+        """Start `count` of all the `BareNodes` in this process, and return `count`."""
         if hasattr(self, "_bare"):
             await self._bare.aclose()
         self._bare = BareNodes(store, cluster, nodes)
@@ -357,10 +344,7 @@ def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:
 
 
 def run_nodes(make: type[NodeWorker]) -> None:
-    """Run as a worker process of a load test.
-
-    `make` is the class whose methods the parent process calls.
-    """
+    """Run as a worker process of a load test."""
     logging.getLogger("peerupgrade").setLevel(logging.ERROR)  # a thousand nodes log the same
     run_worker(make)
 

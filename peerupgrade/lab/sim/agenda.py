@@ -32,10 +32,7 @@ class Agenda:
         self.at(self.now_s + delay_s, action)
 
     def run_next(self, until_s: float) -> bool:
-        """Advance the clock to the next action due by `until_s`, run it and return True.
-
-        If there is none, advance the clock to `until_s` and return False.
-        """
+        """Run the next action due by `until_s`, or else advance to that time and return False."""
         if not self._heap or self._heap[0][0] > until_s:
             self.now_s = max(self.now_s, until_s)
             return False

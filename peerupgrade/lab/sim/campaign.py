@@ -63,10 +63,7 @@ class Campaign:
 
     @property
     def never_fired(self) -> list[str]:
-        """The faults that never happened, and the crash points at which no node was made to fail.
-
-        A crash point is the moment just before or after an action such as a write to disk.
-        """
+        """The faults that never happened, and the crash points at which no node ever failed."""
         return sorted(set(FAULTS) - set(self.fired)) + sorted(set(CRASH_POINTS) - set(self.sprung))
 
     @property

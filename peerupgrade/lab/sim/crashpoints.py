@@ -66,11 +66,7 @@ def around(*kinds: DecisionKind) -> tuple[str, ...]:
 
 
 def deed(effect: effects.Effect) -> str:
-    """Return the name of a node's action, such as "persist", for naming its crash points.
-
-    Crash points are the moments just before and after an action, at which the simulator can make
-    the node fail. An action that changes nothing outside the node has none, and the result is "".
-    """
+    """Name an action for its crash points, as in "persist"; "" if it changes nothing outside."""
     match effect:
         case effects.CallStore(request=request):
             return stored_deed(request)
@@ -81,20 +77,12 @@ def deed(effect: effects.Effect) -> str:
 
 
 def stored_deed(request: requests.Request) -> str:
-    """Return the name of a request to the store, for naming its crash points; "" if it has none.
-
-    Crash points are the moments just before and after a write, at which the simulator can make the
-    node fail.
-    """
+    """Return the name of a request to the store, for naming its crash points; "" if it has none."""
     if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
     return _WRITE_NAMES.get(type(request), "")
 
 
 def lock_deed(request: LockRequest) -> str:
-    """Return the name of a request about the master's lock, such as "lock acquire".
-
-    The name identifies the moments before and after the request at which the simulator can make a
-    node fail (crash points).
-    """
+    """Return the name of a request about the master's lock, such as "lock acquire"."""
     return _LOCKS[type(request)]

@@ -107,11 +107,7 @@ class Deploys:
         self._may_pass_at_s = inf
 
     def play(self) -> None:
-        """Run the story.
-
-        Raises:
-            ViolationError: A verdict is wrong, or the previous release cannot return.
-        """
+        """Raise `ViolationError` if a verdict is wrong, or the previous release cannot return."""
         self._return()
         release = self._proven
         for number in range(_DEPLOYS):

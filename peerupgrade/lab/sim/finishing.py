@@ -81,10 +81,7 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
 
 
 def _return_slots(world: World) -> None:
-    """Give back slots that are left over from upgrade scripts.
-
-    Permissions that belong to a rollout are left alone, because the rollout gives them back itself.
-    """
+    """Give back the slots that scripts have left. A rollout gives back its own."""
     for node_id, slot in list(world.store.state.slots.items()):
         if not slot.rollout_id:
             known = node_id in world.store.state.members

@@ -42,11 +42,7 @@ class Orchestrator:
     alive: bool = True
 
     def begin(self) -> None:
-        """Start the simulated upgrade script.
-
-        If an earlier script of the same name still holds the slot of a node, this script upgrades
-        that node first.
-        """
+        """Start the script, with the node whose slot an earlier script of this name has left."""
         slots = self.world.store.state.slots.values()
         adopted = next((slot.id for slot in slots if slot.by == self.name), None)
         machine = self.world.machines.get(adopted or "")
@@ -129,10 +125,7 @@ class Orchestrator:
 
 
 def _install(world: Kernel, machine: Machine) -> None:
-    """Kill a node if it still runs, install the next release, and start the node again.
-
-    The caller has already asked the node to stop, and has given it time to do so gracefully.
-    """
+    """Kill a node if it still runs, install the next release, and start the node again."""
     world.kill(machine)
     machine.version = min(machine.version + 1, len(world.versions) - 1)  # it may have it already
     world.revive(machine)

@@ -56,11 +56,7 @@ class Outages(Script):
         self._restarted: set[Machine] = set()  # stopped in order, which the store still knows
 
     def play(self) -> None:
-        """Run the story.
-
-        Raises:
-            ViolationError: A program stays down, or a rule about versions is broken.
-        """
+        """Raise `ViolationError` if a program stays down, or a rule about versions is broken."""
         world, rng = self.world, self._rng
         world.narrate("in another cluster, faults strike and no operator comes")
         self._form()

@@ -106,11 +106,7 @@ class SimStore:
 
     @property
     def verified_record(self) -> ClusterRecord | None:
-        """The cluster's state, or None if it is missing or may be outdated.
-
-        After a restart of the server, the state counts as possibly outdated until the members have
-        checked that no writes were lost.
-        """
+        """The cluster record, or None if it is missing or the store is unverified."""
         record = self.state.record
         return record if record is not None and record.identity == self.identity else None
 
@@ -137,10 +133,7 @@ class SimStore:
         return reply, messages
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a request to acquire, extend or release the master's lock on this server.
-
-        Return the reply, and the broadcasts that the request causes.
-        """
+        """Execute a request about the master's lock; return the reply and the broadcasts."""
         if not self._writable(now_s):
             return LockReply(granted=False, answered=False), []
         now_ms = self.now_ms(now_s)
@@ -242,8 +235,5 @@ class SimLockServer:
     state: LockState = field(default_factory=LockState)
 
     def execute_lock(self, request: LockRequest, now_s: float) -> tuple[LockReply, list[Broadcast]]:
-        """Execute a request to acquire, extend or release the master's lock on this server.
-
-        Return the reply, and the broadcasts that the request causes.
-        """
+        """Execute a request about the master's lock; return the reply and the broadcasts."""
         return execute_lock(self.state, request, int(now_s * 1000))

@@ -173,10 +173,7 @@ def _is_about_rare_decisions(seed: int) -> bool:
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
-    """Yield the names of the simulated nodes whose upgrade has a prepare step, like a download.
-
-    For about half of the random seeds there are none. For the others, most nodes have the step.
-    """
+    """Yield the nodes that have a prepare step: none in half of the seeds, and otherwise most."""
     if child(seed, "preparing").random() < _PREPARES:
         for index in range(nodes):
             if child(seed, f"preparing n{index}").random() < _HAS_PREPARE_STEP:
@@ -265,10 +262,7 @@ class Director:
     happened: list[Happening] = field(default_factory=list)
 
     def play(self) -> None:
-        """Run the simulation through its first phase, in which the planned events happen.
-
-        That phase has a fixed length in virtual time, `FAULTS_S`.
-        """
+        """Run the first `FAULTS_S` of the simulation, in which the planned events happen."""
         agenda = self.world.agenda
         for happening in self.plan:
             agenda.at(happening.at_s, partial(self._happen, happening))
@@ -295,10 +289,7 @@ class Director:
             self.happened.append(happening)
 
     def _upgrade(self, name: str) -> bool:
-        """Upgrade the named machine to the simulation's second release, and restart its node.
-
-        Return False if the machine does not exist, or needs no upgrade.
-        """
+        """Restart a machine with the second release; return False if it is gone or has that."""
         machines = self.world.machines.values()
         machine = next(
             (candidate for candidate in machines if candidate.place.partition("-")[0] == name), None

@@ -176,10 +176,7 @@ def run_seed(
 
 
 def shrink_seed(seed: int, nodes: int) -> SeedResult:
-    """Shrink a failing simulation by dropping planned events while the same invariant breaks.
-
-    Return the result of the smallest run, which includes a readable account of what happened.
-    """
+    """Drop planned events while the same invariant breaks, and return the smallest run."""
     failed = run_seed(seed, nodes)
 
     def fails(numbers: list[int]) -> bool:
@@ -254,10 +251,7 @@ def _has_converged(world: World) -> bool:
 
 
 def _is_gossip_consistent(world: World) -> bool:
-    """True if all running nodes agree, by gossip, on which nodes exist and on their states.
-
-    Every simulated machine must be among the nodes that they list.
-    """
+    """True if all running nodes know every machine by gossip, and agree on its state."""
     rosters = [
         machine.node.gossip.roster
         for machine in world.machines.values()

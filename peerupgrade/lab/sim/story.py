@@ -10,10 +10,7 @@ _REPORTED = ("admitted", "attached", "master", "lost mastership", "callback fail
 
 
 def of_effect(name: str, effect: Operate | Emit) -> str:
-    """Describe a node's version switch or logged event, for the summary of a simulation.
-
-    Return "" for a routine event, which the summary leaves out.
-    """
+    """Describe a node's switch or logged event for a simulation's summary; "" if it is routine."""
     match effect:
         case Operate(version, reason):
             return f"{name} operates at {version}" if version else f"{name} suspends: {reason}"

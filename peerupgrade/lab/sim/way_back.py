@@ -52,11 +52,7 @@ class WayBack:
                 pass
 
     def check(self, config: WorldConfig, rng: Random, tried: int = _TRIED) -> None:
-        """Return to the previous release from some of the moments.
-
-        Raises:
-            ViolationError: That release does not serve again.
-        """
+        """Go back to the previous release from some moments, or raise `ViolationError`."""
         for at_s, store in rng.sample(self.moments, min(tried, len(self.moments))):
             self.checker.coverage.note("S46")
             world = World(replace(config, gossip_s=0.0, writes=False), rng, lambda *_: None)

@@ -70,10 +70,7 @@ class World(Kernel):
         self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
 
     def add(self, name: str, version: int) -> Machine:
-        """Add a machine with random traits to the simulated cluster, without starting its node.
-
-        `version` is the index of its installed release in the simulation's list of releases.
-        """
+        """Add a machine with random traits and the release of this index, without starting it."""
         has_program = len(self.machines) < _PROGRAMS_MIN or self.rng.random() < _PROGRAMS
         drift = self.rng.uniform(0.999, 1.001)
         installs = self.rng.random() < _INSTALLS
@@ -306,12 +303,7 @@ class World(Kernel):
         store: SimStore | None = None,
         shown: Sequence[Receipt] = (),
     ) -> Reply:
-        """Execute a request on a simulated store, send its broadcasts, and return the reply.
-
-        `sender` is the name under which the request appears in the trace. If `store` is None, the
-        request goes to the main store, or to the servers that hold the shared data which it is
-        about.
-        """
+        """Execute a request; see `Kernel.execute`."""
         if store is None:
             return execute_dialogue(request, self.store.state.record, partial(self._answer, sender))
         assert not isinstance(request, MoveDocuments)  # its parts are requests of their own

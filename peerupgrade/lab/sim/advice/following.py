@@ -107,11 +107,7 @@ class Following:
         self._condemned: set[int] = set()  # the releases that were known to be bad at that time
 
     def play(self) -> None:
-        """Follow the advice.
-
-        Raises:
-            ViolationError: The advice is refused, does harm, leads nowhere, or calms falsely.
-        """
+        """Follow the advice; raise `ViolationError` if it is refused, harmful, vain or false."""
         world, operator, rng = self.world, self._operator, self._rng
         world.observe = self._observe
         world.end_faults()

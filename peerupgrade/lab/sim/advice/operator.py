@@ -216,11 +216,7 @@ class Operator:
     # --- acting -----------------------------------------------------------------------------------
 
     def follow(self, source: str, way: Way, *, has_waited: bool = False) -> None:
-        """Do what a way says.
-
-        Raises:
-            ViolationError: An advised command is refused.
-        """
+        """Do what a way says; raise `ViolationError` if an advised command is refused."""
         if way.act != Act.WAIT:
             self.world.narrate(
                 f"the operator follows {source}: {way.act} {way.nodes} {way.arguments}"

@@ -94,11 +94,7 @@ class Checker:
         return self.registrations.losses > 0
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
-        """Check the invariants after an event; the simulated world calls this for every event.
-
-        Raises:
-            ViolationError: An invariant does not hold.
-        """
+        """Raise `ViolationError` if an invariant does not hold after an event."""
         match what:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 if not _is_replaced(world, machine, world.store.state.members.get(machine.name)):
@@ -378,11 +374,7 @@ class Checker:
                 pass
 
     def _check_switches(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
-        """Check that each agent which has confirmed the acting version also applied it (S38).
-
-        This concerns agents that run a command to switch their program to a new version. That
-        command must have succeeded before the confirmation.
-        """
+        """Check that an agent confirms a version only after its switch command succeeded (S38)."""
         for machine in world.machines.values():
             member, known = store.state.members.get(machine.name), machine.disk.record
             if machine.node is None or not machine.node.config.has_lasting_switches:
@@ -460,11 +452,7 @@ class Checker:
             self.documents.disputed = True
 
     def _check_layout(self, world: Kernel, record: ClusterRecord) -> None:
-        """Check that the store has not forgotten on which servers its members keep shared data.
-
-        The store's assignment of the data to servers must be at least as new as the assignment that
-        any serving member has saved (S29).
-        """
+        """Check that the store's layout is as new as any that a serving member has saved (S29)."""
         members = world.store.state.members
         for machine in world.machines.values():
             membership = machine.node.membership if machine.node is not None else None
@@ -491,21 +479,14 @@ class Checker:
 
 
 def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool:
-    """True if another machine with the same node name has taken this one's membership.
-
-    The other machine may have been removed from the simulation since. `member` is the store's entry
-    under that name; if there is none, the result is False.
-    """
+    """True if another machine, which may be gone by now, has taken this one's membership."""
     others = (other for other in world.machines.values() if other is not machine)
     copies = {other.disk.token for other in others if other.name == machine.name}
     return member is not None and member.token in copies | machine.removed_copies
 
 
 def _unreported_starts(world: Kernel) -> set[str]:
-    """Return the identifying tokens of nodes that have gone back to an older release unnoticed.
-
-    These nodes are running, but the store does not know their installed version yet.
-    """
+    """Return the tokens of running nodes with an older release than the store knows of."""
     return {
         machine.node.membership.persisted_state.token
         for machine in world.machines.values()

@@ -44,26 +44,16 @@ class HoldCheck:
             self.hold = None  # also when the answer says that the release may be lost
 
     def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
-        """Forget the hold if the master has ended it.
-
-        `before` and `record` are the state of the cluster before and after the master's change.
-        """
+        """Forget the hold if the master has ended it."""
         if record.hold is None and before is not None and before.hold is not None:
             self.hold = None
 
     def downgraded(self, record: ClusterRecord) -> None:
-        """Remember the hold that a downgrade has set.
-
-        `record` is the state of the cluster after the downgrade.
-        """
+        """Remember the hold that a downgrade has set."""
         self.hold, self.generation = record.hold, record.generation
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:
-        """True if an operator forbids the acting version to rise at the store's time `now_ms`.
-
-        `generation` is the id of the current cluster. An order given to another cluster does not
-        count.
-        """
+        """True if the cluster `generation` has a hold at the store's time `now_ms`."""
         if self.hold is None or self.generation != generation:
             return False
         return not 0 < self.hold.until_ms <= now_ms

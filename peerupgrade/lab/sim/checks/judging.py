@@ -36,16 +36,9 @@ def check_moment(
 ) -> None:
     """Check the invariants about versions that must hold at every moment in a cluster.
 
-    For example, the acting version is not above any installed one, all serving nodes understand
-    each other, and no excluded process serves.
-
-    Args:
-        record: The state of the cluster, or None while the store may have lost writes.
-        everyone: All nodes that operate, which means that they are serving.
-        reachable: The operating nodes that the store knows or can reach.
-        reported: The operating nodes whose installed version the store can know.
-        excluded: Every node process that was removed from the cluster by force, as its identifying
-            token and the number that it got when it joined.
+    `record` is None while the store is unverified. Of `everyone` who operates, the store knows or
+    can reach the `reachable`, and can know the installed version of the `reported`. `excluded` has
+    the token and incarnation of each excluded process.
     """
     require(
         invariants.acting_not_above_installed(record, reported),
@@ -67,12 +60,7 @@ def check_operating(
 ) -> invariants.ActingOrder:
     """Check that a node has saved the version that it switches to, and does not fall back.
 
-    A switch to an older version is allowed only in a downgrade. `known` is the result of the
-    previous call for this node, if any. `store_lost` is True once the store has lost writes.
-
-    Returns:
-        The number of downgrades that the node knows of, and the sort key of `version`. Pass this
-        pair as `known` in the next call.
+    Return the node's `acting_order`, which the next call gets as `known`.
     """
     record = disk.record
     reached = (record.downgrades if record is not None else 0, version.key)
@@ -84,11 +72,7 @@ def check_operating(
 
 
 def check_commit(before: ClusterRecord | None, record: ClusterRecord, *, held: bool) -> None:
-    """Check that the master neither lowers the acting version wrongly nor raises it too early.
-
-    `before` and `record` are the state of the cluster before and after the master's change. `held`
-    says whether an operator's order that the version must not rise is still in force.
-    """
+    """Check that a commit neither lowers the acting version wrongly nor raises it too early."""
     was = before.acting if before is not None else None
     require(
         invariants.acting_never_falls(before, record),
@@ -105,16 +89,7 @@ def check_turn_step(
     *,
     operates: bool,
 ) -> None:
-    """Check that an upgrade step runs only once, and installs nothing on a node in service.
-
-    Args:
-        node_id: The name of the node on which the step begins.
-        progress: The step, and the node upgrade (turn) to which it belongs.
-        ended: The steps that have already run on the node, each as (id of the node's upgrade, step,
-            number of the attempt).
-        member: The store's entry for the node; None if it has none, or may have lost writes.
-        operates: Whether the node still serves.
-    """
+    """Check `step_ran_once` and `drained_before_install` for a step that begins."""
     require(invariants.step_ran_once(node_id, ended, progress))
     if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
         require(invariants.drained_before_install(node_id, member, operates=operates))
@@ -128,11 +103,7 @@ def check_completion(
     *,
     store_lost: bool,
 ) -> None:
-    """Check that an upgrade which the cluster declares complete really is, and is declared once.
-
-    `completion` identifies this upgrade, and `completed` has those declared before. After the store
-    has lost writes, a second declaration is allowed.
-    """
+    """Check that a completion is true, and is declared only once unless the store lost writes."""
     require(invariants.completion_is_true(record, members))
     if not store_lost:
         require(invariants.completed_once(completed, completion))

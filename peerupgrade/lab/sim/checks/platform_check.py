@@ -56,11 +56,7 @@ class PlatformCheck:
     crashed: list[Member] = field(default_factory=list)
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
-        """Check the invariants for containers after an event; do nothing in other simulations.
-
-        Raises:
-            ViolationError: An invariant does not hold.
-        """
+        """Raise `ViolationError` if an event breaks an invariant of simulated containers."""
         if not world.config.bake_s:
             return
         match what:

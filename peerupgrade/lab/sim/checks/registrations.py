@@ -74,12 +74,10 @@ class Registrations:
                 self.forgotten.setdefault((name, incarnation), self.losses)
 
     def observe(self, served: StoreServed, current: SimStore) -> None:
-        """Update the true list of members after the store has executed a request.
+        """Update the true list of members after a store has executed a request.
 
-        Args:
-            served: The request, its reply, and the store that executed it.
-            current: The store that the cluster uses. Any other is an old primary that a failover
-                has replaced, so a node that registers there counts as forgotten.
+        Any store but the `current` one is an old primary, so a node that registers there is
+        forgotten.
         """
         store = served.store
         match served.request, served.reply:

@@ -231,10 +231,7 @@ class RolloutCheck:
                 require(invariants.has_good_release(rollout, good, member, is_readable=readable))
 
     def turns_given(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:
-        """Check that it is safe to take down the nodes that the master has just chosen to upgrade.
-
-        `record` is the state of the cluster with that decision.
-        """
+        """Check that the turns which the master has just given in `record` are safe."""
         rollout, members = record.rollout, store.state.members
         assert rollout is not None
         now = (record.epoch, record.revision)

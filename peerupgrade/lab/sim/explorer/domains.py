@@ -216,14 +216,7 @@ _DOMAINS = _domains()
 
 @cache
 def compared_fields(kind: Any) -> tuple[tuple[str, Domain], ...]:
-    """Return the fields of a class that count when the explorer compares two cluster states.
-
-    Each is a pair of the field's name and the way in which its values are compared.
-
-    Raises:
-        TypeError: A field's type does not determine how to compare it, and this module has no rule
-            for that field.
-    """
+    """Return a class's compared fields with their `Domain`; raise `TypeError` if one has none."""
     names = kind.__struct_fields__ if issubclass(kind, Struct) else [f.name for f in fields(kind)]
     declared = [(name, _domain_of(_declaring(kind, name), name)) for name in names]
     return tuple(entry for entry in declared if entry[1] is not Domain.IGNORED)

@@ -83,11 +83,7 @@ class _Flat:
         self.values += other.values
 
     def mark(self, domain: Domain, value: Any) -> None:
-        """Append a counter or an id that is renumbered before the cluster state is hashed.
-
-        `domain` is the kind of the value. Only its relation to other values of that kind will
-        count.
-        """
+        """Append a counter or an id, of which only the relation to others in its domain counts."""
         self.domains.append(domain)
         self.values.append(value)
 
@@ -150,10 +146,7 @@ def _flatten_once(value: object) -> _Flat:
 
 
 def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
-    """Turn a machine's state and pending work into a flat list of values, for hashing.
-
-    The machine's name is left out, so that two machines in the same state get the same list.
-    """
+    """Flatten a machine's state and work, without its name, so that equal machines hash alike."""
     flat = _Flat()
     flat.add(host.installed)
     flat.add(host.disk)
@@ -175,11 +168,7 @@ def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
 
 
 def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
-    """True if a node still awaits the reply to the request with the number `call`.
-
-    `requester` is the component of the node that sent the request: its membership, its election
-    logic or its master role. The node stops waiting once that component has sent a newer request.
-    """
+    """True if `call` is the newest request of this part of the node, which awaits its reply."""
     assert node is not None
     match requester:
         case Requester.MASTERSHIP:
@@ -246,10 +235,7 @@ def _flatten_registration(state: StoreState, name: str) -> _Flat:
 
 
 def _snapshots(host: Host) -> list[Snapshot]:
-    """Return the copies of the store's state that a machine's node has read as master.
-
-    Copies in replies that are still on their way to the node are included.
-    """
+    """Return the snapshots that a machine has read as master, including those still under way."""
     snapshots = [
         reply.reply.snapshot for reply in host.replies if isinstance(reply.reply, SnapshotRead)
     ]
@@ -264,11 +250,7 @@ def _snapshots(host: Host) -> list[Snapshot]:
 
 @dataclass(frozen=True, slots=True)
 class Remarks:
-    """What the checker of invariants remembers of the past, as values to hash with a state.
-
-    An example is the last version that each node has behaved as. The search through all orders of
-    events treats two cluster states as the same only if these values are equal as well.
-    """
+    """What the checker remembers, such as each node's last version, as part of a state's hash."""
 
     of_hosts: Mapping[str, tuple[str | int, ...]]
     plain: tuple[str | int, ...]
@@ -380,10 +362,7 @@ def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
 
 
 def _is_under_way(cluster: ManualCluster) -> bool:
-    """True if any broadcast or reply of the store is still on its way to a node.
-
-    Such a message may contain an outdated state of the cluster.
-    """
+    """True if a broadcast or a reply, perhaps with an outdated record, is on its way to a node."""
     return any(
         host.record_messages or host.member_messages or host.replies
         for host in cluster.hosts.values()
@@ -437,12 +416,7 @@ def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
 def _acknowledged(
     messages: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
 ) -> list[int]:
-    """Return which members have acknowledged, in `messages`, that the acting version will rise.
-
-    Before a rise, the master announces it, and waits for this acknowledgement from the members.
-    Each member is given as the index of its name in `order`. The list is empty unless `record`
-    shows a rise in progress.
-    """
+    """Return the positions in `order` of those who acknowledge the current raise in `messages`."""
     if record is None or not record.is_raising:
         return []
     floor = (record.epoch, record.floor_revision)
@@ -502,11 +476,7 @@ class _Writer:
         self._numbers = [numbers.get(domain, _nothing) for domain in Domain if domain >= 0]
 
     def row(self, flat: _Flat) -> list[object]:
-        """Return the list of values to hash for a part of a cluster state.
-
-        Counters are replaced by small numbers that keep their order. Tokens and ids do not affect
-        the result, because they are numbered separately.
-        """
+        """Return a part's values with renumbered counters; tokens and ids are numbered apart."""
         numbers = self._numbers
         values = [numbers[d](v) for d, v in zip(flat.domains, flat.values, strict=True)]
         return [*flat.plain, *values]
@@ -523,10 +493,7 @@ class _Names:
         self._numbers = {"": 0}
 
     def __call__(self, flat: _Flat) -> list[int]:
-        """Return a number for each token or id in a part of a cluster state that is to be hashed.
-
-        Equal tokens or ids get the same number.
-        """
+        """Return a number for each token or id in a part; equal ones get the same number."""
         numbers = self._numbers
         return [
             numbers.setdefault(value, len(numbers))

@@ -43,10 +43,7 @@ def _is_immediate(host: Host, kind: str, kinds: AbstractSet[str]) -> bool:
 
 
 def _allows_switch(host: Host) -> bool:
-    """True if the state that a machine is writing to disk has a new acting version.
-
-    The machine's node may switch to that version once the write has ended.
-    """
+    """True if a machine is saving a new acting version, to which it may then switch."""
     saving, saved = host.saving, host.disk.record
     assert saving is not None
     if saving.record is None:

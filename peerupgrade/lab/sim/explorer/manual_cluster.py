@@ -179,11 +179,7 @@ class ManualCluster:
     # --- events -----------------------------------------------------------------------------------
 
     def do(self, event: Move) -> None:
-        """Make one of the events from `possible()` happen.
-
-        Then run any pending events whose order is not explored, which `ClusterConfig.immediate`
-        names.
-        """
+        """Make one of the events from `possible()` happen, and then the immediate ones."""
         self._do(event)
         self._do_immediate()
 
@@ -208,10 +204,7 @@ class ManualCluster:
                 self._feed(host, host.finish(event.kind))
 
     def _do_immediate(self) -> None:
-        """Run the pending events whose order is not explored, until none of them is left.
-
-        `ClusterConfig.immediate` names these kinds of events.
-        """
+        """Run all pending events in `ClusterConfig.immediate`, whose order is not explored."""
         kinds = self.config.immediate
         names = [*self.hosts] if kinds else []
         for _ in range(_SETTLE_EVENTS_MAX):
@@ -319,19 +312,12 @@ class ManualCluster:
     # --- commands: nodes --------------------------------------------------------------------------
 
     def add(self, name: str, installed: Version, lowest: Version) -> None:
-        """Add a machine to the explored cluster, without starting its node.
-
-        `installed` is the version of its release, and `lowest` the oldest version that it supports.
-        """
+        """Add a machine to the explored cluster, without starting its node."""
         self.hosts[name] = Host(name, installed, lowest, Draws(len(self.hosts) + 1))
         self._owned |= {name}
 
     def install(self, name: str, installed: Version, lowest: Version) -> None:
-        """Install another release on a simulated machine; its next start runs that release.
-
-        `installed` is the version of that release, and `lowest` the oldest version that it
-        supports.
-        """
+        """Install another release on a simulated machine; its next start runs that release."""
         host = self._own(name)
         host.installed, host.lowest = installed, lowest
 
@@ -411,10 +397,7 @@ class ManualCluster:
         self.store.replicate()
 
     def fail_over(self) -> None:
-        """Fail over to the replica, losing the writes that had not reached it.
-
-        All nodes subscribe to broadcasts again.
-        """
+        """Fail over to the replica, losing the writes that it lacks; all nodes subscribe again."""
         self._own_servers().lose()
         self.store.replica_up = True
         self._reconnect_all()

@@ -150,10 +150,7 @@ class Host:
                 yield Move("timer", self.name, timer=timer.timer)
 
     def begin(self, work: effects.Effect) -> None:
-        """Record work that the node has asked for, such as a disk write, as pending.
-
-        A later event ends the work.
-        """
+        """Record work that the node has asked for, such as a disk write, as pending."""
         match work:
             case effects.CallLock():
                 self.locking = (*self.locking, work)
@@ -197,8 +194,5 @@ class Host:
 
 
 def numbered(kind: str, host: str, waiting: Sequence[object]) -> list[Move]:
-    """Return one possible event of the given kind for each message in `waiting`.
-
-    Each event names the machine `host`, and the index of its message.
-    """
+    """Return one possible event of the given kind for each message in `waiting`."""
     return [Move(kind, host, index) for index in range(len(waiting))]

@@ -55,10 +55,7 @@ class Observer:
 
     @classmethod
     def of(cls, cluster: ManualCluster) -> Observer:
-        """Create the history that the invariant checks start from, for a cluster without faults.
-
-        It is filled from the cluster's present state: its members, their versions, and its master.
-        """
+        """Create the checks' history from the present state of a cluster without faults."""
         record = cluster.store.state.record
         assert record is not None
         return cls(
@@ -82,13 +79,7 @@ class Observer:
 
 
 def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Observer:
-    """Check the invariants after an event, and return the checker's updated record of the past.
-
-    `observer` is that record before the event, and `journal` lists what the event has done.
-
-    Raises:
-        ViolationError: An invariant does not hold.
-    """
+    """Return the observer after the event in `journal`, or raise `ViolationError`."""
     for served in journal.served:
         observer = _after_request(cluster, observer, served)
     for name, effect in journal.operated:

@@ -192,15 +192,10 @@ _counters: MutableSequence[int] = [0, 0, 0]
 def explore_all(
     names: Sequence[str], sample: int, processes: int, progress: Callable[[int, int, int], None]
 ) -> Iterator[tuple[str, Result]]:
-    """Explore several small clusters in parallel processes, and yield the results in order.
+    """Run `explore` for some of the `WORLDS` in parallel processes; yield the results in order.
 
-    Args:
-        names: The names of the clusters in `WORLDS`.
-        sample: In one state out of this many, the search also checks that the upgrade completes
-            once the faults stop.
-        processes: The number of processes at a time. An interruption ends them all.
-        progress: Is called with the index of a cluster, the number of its visited states, and the
-            number of states left.
+    `progress` gets a world's index and its numbers of visited and queued states. An interruption
+    ends all processes.
     """
     counters = get_context("spawn").RawArray("Q", 2 * len(names) + 1)
     with Workers(processes, partial(_share, counters)) as pool:
@@ -242,11 +237,9 @@ def _expand(
     result: Result,
     sample: int,
 ) -> bool:
-    """Try every move from one state, and queue the new states; return False on a violation.
+    """Try every move from the state with this `number` in `seen`, and queue the new states.
 
-    `world` is that state, and `number` is its number in `seen`. In one state out of `sample`, and
-    in every state with no successor, this also checks that the upgrade completes once the faults
-    stop. A violation, and the moves that lead to it, are recorded in `result`.
+    A violation is recorded in `result` with its moves, and False is returned.
     """
     key, continues = world.key, False
     for move in world.moves():

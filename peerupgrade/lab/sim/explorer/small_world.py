@@ -134,11 +134,7 @@ class Config:
 
 @dataclass(slots=True)
 class SmallWorld:
-    """One state in the search through all orders of events in a small cluster.
-
-    It consists of the cluster, what the checker of invariants remembers of its past, and the number
-    of faults that may still be injected.
-    """
+    """A state of the search: the cluster, the checker's memory, and the faults still allowed."""
 
     config: Config
     cluster: ManualCluster
@@ -148,10 +144,7 @@ class SmallWorld:
 
     @property
     def key(self) -> bytes:
-        """A hash of this state; it is equal for states from which the same things can happen.
-
-        The number of faults that may still be injected is not part of the hash.
-        """
+        """A hash that is equal for states that behave alike, ignoring the faults left."""
         return fingerprint(self.cluster, self.observer.remarks(self.cluster), lagging=self.lagging)
 
     @property
@@ -264,11 +257,7 @@ class SmallWorld:
         return members + sum(state.record.order) - sum(kept.record.order)
 
     def _version(self, text: str) -> tuple[Version, Version]:
-        """Return a release's parsed version, and the lowest version that the release supports.
-
-        A release supports a version if it can still behave as that version. In the explored
-        cluster, each release supports the release just before it.
-        """
+        """Return a release's version and its lowest supported one, which is the one before it."""
         index = self.config.versions.index(text)
         return parse_version(text), parse_version(self.config.versions[max(0, index - 1)])
 
@@ -290,11 +279,7 @@ class SmallWorld:
     # --- moves ------------------------------------------------------------------------------------
 
     def after(self, move: Move) -> tuple[SmallWorld, Journal]:
-        """Return a new state with the move applied, and the log of what the move did.
-
-        Raises:
-            ViolationError: The move breaks an invariant.
-        """
+        """Return the state after a move and the log of what it did, or raise `ViolationError`."""
         world = copy(self)
         world.cluster = self.cluster.clone()
         world.do(move)
@@ -383,11 +368,7 @@ class SmallWorld:
 
 
 def formed(config: Config) -> SmallWorld:
-    """Return the state from which the search through all orders of events begins.
-
-    That is a cluster whose nodes all serve at the first version, unless `config` asks for a start
-    later in the upgrade.
-    """
+    """Return the first state: all nodes serve the first version, unless `config` begins later."""
     cluster_config = ClusterConfig(
         hosts=config.nodes,
         with_replica=config.with_replica,
@@ -410,12 +391,7 @@ def formed(config: Config) -> SmallWorld:
 
 
 def _roll_out(cluster: ManualCluster, config: Config) -> None:
-    """Give the explored upgrade a trial period, in which new behaviour can still be taken back.
-
-    In that period (the probation), the behaviour is on although the acting version has not risen.
-    Only a rollout can have a probation, so one is started here. It skips every node, because the
-    explorer upgrades the nodes itself.
-    """
+    """Start a rollout only for its probation. It skips all nodes, which the explorer upgrades."""
     record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None
     strategy = Strategy(probation_ms=_PROBATION_MS)
@@ -424,11 +400,7 @@ def _roll_out(cluster: ManualCluster, config: Config) -> None:
 
 
 def _advance(cluster: ManualCluster, config: Config) -> None:
-    """Install the second version everywhere, and run the cluster to where the search begins.
-
-    The search begins just before the master stores a certain kind of decision, which is configured
-    in `config.begins_before`.
-    """
+    """Install the second version everywhere, and run until `config.begins_before` is due."""
     before, installed = (parse_version(text) for text in config.versions[:2])
     for name in cluster.hosts:
         cluster.install(name, installed, before)

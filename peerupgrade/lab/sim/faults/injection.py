@@ -17,18 +17,15 @@ _Options = ParamSpec("_Options")
 class Injection:
     """The toolkit of one simulated fault: the cluster, a random generator, and helper methods.
 
-    Each fault is a function that gets this object. With it, the function picks a machine to strike,
-    and schedules the end of the fault.
+    Each fault is a function that gets this object, strikes, and schedules its own end. It returns
+    False if it could not happen, as when no node runs, the store is down or a command is refused.
     """
 
     world: World
     rng: Random
 
     def pick_machine(self, *, alive: bool = True) -> Machine | None:
-        """Pick a random machine whose node is running, or is down if `alive` is False.
-
-        Return None if there is no such machine.
-        """
+        """Pick a random machine whose node runs, or is down if `alive` is False; or None."""
         candidates = [m for m in self.world.machines.values() if (m.node is not None) is alive]
         return self.rng.choice(candidates) if candidates else None
 

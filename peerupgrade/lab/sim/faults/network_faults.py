@@ -10,28 +10,19 @@ _WHILE_S = (0.5, 4.0)
 
 
 def lose(fault: Injection) -> bool:
-    """Drop a random share of all network messages for a few seconds.
-
-    Always return True, which means that the fault was injected.
-    """
+    """Drop a random share of all network messages for a few seconds."""
     fault.set_for_a_while(fault.world.network, "loss", fault.rng.choice((0.05, 0.2)), *_WHILE_S)
     return True
 
 
 def duplicate(fault: Injection) -> bool:
-    """Deliver some requests a second time, much later.
-
-    Always return True, which means that the fault was injected.
-    """
+    """Deliver some requests a second time, much later."""
     fault.set_for_a_while(fault.world.network, "duplication", 0.2, *_WHILE_S)
     return True
 
 
 def delay(fault: Injection) -> bool:
-    """Delay all network messages for a while, so that some overtake others.
-
-    Always return True, which means that the fault was injected.
-    """
+    """Delay all network messages for a while, so that some overtake others."""
     network = fault.world.network
     network.delay_s = (0.001, fault.rng.choice((0.05, 0.4)))
     fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", CALM_DELAY_S))
@@ -53,11 +44,7 @@ def slow_link(fault: Injection, machine: Machine) -> None:
 
 
 def cut_locks(fault: Injection) -> bool:
-    """Cut a random machine off from the extra servers that vote in the master's election.
-
-    The store, which also votes, stays reachable. Return False if the fault could not happen, for
-    example because there are no extra servers.
-    """
+    """Cut a random machine off from all lock servers but the store."""
     return bool(fault.world.locks) and cut(fault, ("locks_cut",))
 
 
@@ -68,11 +55,7 @@ def cut(
     flags: tuple[str, ...],
     for_s: tuple[float, float] = (0.2, 10.0),
 ) -> None:
-    """Cut some connections of a random machine for a while.
-
-    `flags` names the attributes of the machine's `Link` that are set meanwhile, such as
-    "requests_cut".
-    """
+    """Set `flags` of a random machine's `Link`, such as "requests_cut", for a while."""
     for flag in flags:
         setattr(machine.link, flag, True)
 
@@ -91,10 +74,7 @@ def reconnect(fault: Injection, machine: Machine) -> None:
 
 
 def part(fault: Injection) -> bool:
-    """Keep two halves of the cluster from exchanging gossip packets; both still reach the store.
-
-    Return False if the nodes do not gossip.
-    """
+    """Keep two halves of the cluster from exchanging gossip packets; both still reach the store."""
     network, places = fault.world.network, sorted(fault.world.machines)
     if not fault.world.config.gossip_s:
         return False
@@ -104,11 +84,7 @@ def part(fault: Injection) -> bool:
 
 
 def disturb_gossip(fault: Injection, flag: str) -> bool:
-    """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while.
-
-    `flag` is one of these two words. Gossip packets are those that nodes send to each other
-    directly. Return False if no node is running, or the nodes do not gossip.
-    """
+    """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while."""
     return fault.world.config.gossip_s > 0 and fault.strike(
         lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
     )

@@ -33,10 +33,7 @@ _CRASH_LOOPS = 0.6
 
 
 def kill(fault: Injection, for_s: tuple[float, float] = (0.05, 8.0)) -> bool:
-    """Kill a random node, and start it again after a time within `for_s`.
-
-    Return False if no node is running.
-    """
+    """Kill a random node, and start it again after a time within `for_s`."""
     return fault.strike(lambda machine: fault.restart(machine, *for_s))
 
 
@@ -48,10 +45,7 @@ def kill_and_wipe(fault: Injection, machine: Machine) -> None:
 
 
 def flap(fault: Injection) -> bool:
-    """Kill a random node several times, each soon after it has started again.
-
-    Return False if no node is running.
-    """
+    """Kill a random node several times, each soon after it has started again."""
 
     def die(machine: Machine, again: int = _FLAPS) -> None:
         fault.restart(machine, 0.01, 0.2)
@@ -62,20 +56,12 @@ def flap(fault: Injection) -> bool:
 
 
 def pause(fault: Injection) -> bool:
-    """Pause a random node's process for a random time, as with SIGSTOP.
-
-    The pause may be short, or so long that the master's lock or the node's membership expires.
-    Return False if no node is running.
-    """
+    """Pause a random process, as with SIGSTOP, perhaps until its lock or its lease has expired."""
     return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))
 
 
 def arm(fault: Injection) -> bool:
-    """Choose a random crash point, and make the next node that reaches it crash, pause or fail.
-
-    A crash point is the moment just before or after a node changes something outside itself, such
-    as its disk or the store. The result is always True, because the fault can always be set up.
-    """
+    """Choose a random crash point, and make the next node that reaches it crash, pause or fail."""
     (point,) = fault.rng.choices(CRASH_POINTS, _WEIGHTS)
     return arm_at(fault, point)
 
@@ -83,9 +69,7 @@ def arm(fault: Injection) -> bool:
 def arm_at(fault: Injection, point: str) -> bool:
     """Make the next machine that reaches the named crash point crash, pause or fail there.
 
-    A crash point is the moment just before or after a node changes something outside itself. If
-    that change is a decision of the master, there is a fourth possibility: an operator forbids the
-    acting version to rise at just that moment. The result is always True.
+    At a decision of the master, an operator may set a hold at just that moment instead.
     """
     actions = ["crash", "pause"]
     if not point.endswith(" drain"):  # waiting for operations to end cannot fail
@@ -98,10 +82,7 @@ def arm_at(fault: Injection, point: str) -> bool:
 
 
 def jump_clock(fault: Injection) -> bool:
-    """Make a machine's clock jump forward, as after the machine has slept.
-
-    Return False if no node is running.
-    """
+    """Make a machine's clock jump forward, as after the machine has slept."""
     jump_s = fault.rng.choice((0.5, 3.0, 60.0))
     return fault.strike(
         lambda machine: fault.world.set_clock(machine, drift=machine.drift, jump_s=jump_s)
@@ -109,37 +90,25 @@ def jump_clock(fault: Injection) -> bool:
 
 
 def drift_clock(fault: Injection) -> bool:
-    """Make a random machine's clock run almost 1% too fast or too slow.
-
-    Return False if no node is running.
-    """
+    """Make a random machine's clock run almost 1% too fast or too slow."""
     drift = fault.rng.choice((0.991, 1.009))
     return fault.strike(lambda machine: fault.world.set_clock(machine, drift=drift))
 
 
 @on_a_machine
 def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, float]) -> None:
-    """Set a failure flag of a random `Machine`, such as `disk_full`, for a random time.
-
-    `for_s` has the shortest and the longest possible time, in seconds.
-    """
+    """Set a failure flag of a random `Machine`, such as `disk_full`, for a random time."""
     fault.set_for_a_while(machine, flag, True, *for_s)
 
 
 def fail_callback(fault: Injection) -> bool:
-    """Make a random program's callback for a new acting version fail a few times.
-
-    Return False if no node is running.
-    """
+    """Make a random program's callback for a new acting version fail a few times."""
     times = fault.rng.randint(1, 3)
     return fault.strike(lambda machine: setattr(machine, "callback_fails", times))
 
 
 def hang_callback(fault: Injection) -> bool:
-    """Make a random program's callback for a new acting version take seconds, for a while.
-
-    Return False if no node is running.
-    """
+    """Make a random program's callback for a new acting version take seconds, for a while."""
     hangs_s = fault.rng.choice((1.0, 6.0))
     return fault.strike(
         lambda machine: fault.set_for_a_while(machine, "callback_hangs_s", hangs_s, 1.0, 10.0)
@@ -147,10 +116,7 @@ def hang_callback(fault: Injection) -> bool:
 
 
 def end_program(fault: Injection) -> bool:
-    """Make the program of a random agent exit; sometimes it keeps crashing for a while.
-
-    Return False if no agent runs a program.
-    """
+    """Make the program of a random agent exit; sometimes it keeps crashing for a while."""
     machines = [machine for machine in fault.world.machines.values() if machine.program]
     if not machines:
         return False
@@ -162,10 +128,7 @@ def end_program(fault: Injection) -> bool:
 
 
 def fail_once_everywhere(fault: Injection, counter: str) -> bool:
-    """Make the next hook or the next upgrade step fail on each machine.
-
-    `counter` says which: "hook_fails" or "step_fails". Return False if there are no machines.
-    """
+    """Make the next hook ("hook_fails") or the next step ("step_fails") fail on each machine."""
     for machine in fault.world.machines.values():
         setattr(machine, counter, 1)
     return bool(fault.world.machines)

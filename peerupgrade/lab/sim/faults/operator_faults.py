@@ -69,11 +69,7 @@ _WATCHES = 50  # how often an operator looks for the moment to give up or to rol
 
 @on_a_machine
 def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
-    """Upgrade a random node, and restart it.
-
-    `releases` is how many releases it moves ahead: 1 installs the next one, and 2 skips one. Return
-    False if no node runs, or if there is no such release.
-    """
+    """Move a random node ahead by a number of `releases`, and restart it."""
     if machine.version + releases >= len(fault.world.versions):
         return False
     fault.restart(machine, 0.05, 1.0)
@@ -98,10 +94,7 @@ def replace_in_place(fault: Injection) -> bool:
 
 
 def put_back(fault: Injection) -> bool:
-    """Install an older release on a random node, without taking it out of service first.
-
-    Sometimes the newer release is installed again soon. Return False if no node can go back.
-    """
+    """Install an older release on a random node that is in service, and sometimes undo that."""
     machines = [m for m in fault.world.machines.values() if m.version and m.place == m.name]
     if not machines:
         return False
@@ -133,11 +126,7 @@ def _put_back_when_baking(fault: Injection, looks: int) -> None:
 
 
 def _replace(fault: Injection, machine: Machine, version: int) -> None:
-    """Install a release on a machine, and make its node notice the change.
-
-    The node is restarted or, if it is an agent, sometimes only told to read the installed version
-    again (SIGHUP). `version` is the index of the release in the simulation's list of releases.
-    """
+    """Install the release with the index `version`, and restart the node or send it SIGHUP."""
     world = fault.world
     if world.machines.get(machine.place) is not machine or machine.version == version:
         return
@@ -151,21 +140,14 @@ def _replace(fault: Injection, machine: Machine, version: int) -> None:
 
 @on_a_machine
 def replace_agent(fault: Injection, machine: Machine) -> None:
-    """Replace peerupgrade itself on a random node by its next release, and restart the node.
-
-    Sometimes the previous release is installed instead. The simulation models this as a change of
-    the newest protocol version that the node speaks.
-    """
+    """Restart a random node with the next protocol level, or sometimes with the previous one."""
     change = -1 if fault.rng.random() < _BACK else 1
     machine.level = min(max(LOWEST_LEVEL, machine.level + change), HIGHEST_LEVEL + _NEWER_LEVELS)
     fault.restart(machine, 0.05, 1.0)
 
 
 def replace_all_agents(fault: Injection) -> bool:
-    """Install the next release of peerupgrade on all nodes, one after the other.
-
-    Return False if there are no machines.
-    """
+    """Install the next release of peerupgrade on all nodes, one after the other."""
     for machine in fault.world.machines.values():
         fault.later(0.0, 12.0, partial(_install_next_agent, fault, machine))
     arm_at(fault, fault.rng.choice(_LEVEL_POINTS))
@@ -186,10 +168,7 @@ def release(fault: Injection) -> bool:
 
 
 def freeze(fault: Injection) -> bool:
-    """Forbid upgrades for a random period (a freeze), which begins now or a little later.
-
-    Sometimes the freeze is lifted early. Return False if the store has no cluster yet.
-    """
+    """Add a freeze that begins now or a little later, and is sometimes lifted early."""
     world, record = fault.world, fault.world.store.state.record
     if record is None:
         return False
@@ -203,10 +182,7 @@ def freeze(fault: Injection) -> bool:
 
 
 def repartition(fault: Injection) -> bool:
-    """Ask the cluster to split its shared data into another number of parts (partitions).
-
-    Return False if there is no shared data, or the request is refused.
-    """
+    """Ask the cluster to split its shared data into another number of parts (partitions)."""
     world = fault.world
     if not world.config.writes:
         return False
@@ -230,10 +206,7 @@ def _set_freezes(fault: Injection, freezes: tuple[Freeze, ...]) -> None:
 
 
 def roll_back(fault: Injection) -> bool:
-    """Put the previous release back on running nodes whose release is above the acting version.
-
-    Return False if there is no node that can go back.
-    """
+    """Put the previous release back on running nodes whose release is above the acting version."""
     record = fault.world.store.state.record
     if record is None or record.acting is None:
         return False
@@ -287,11 +260,7 @@ def lower_acting_version(fault: Injection) -> bool:
 
 
 def refuse_downgrade(fault: Injection) -> bool:
-    """Start a downgrade that one random program fails to follow, and abort the rollout later.
-
-    The program's callback fails for every older version. Return False if no node runs, or if the
-    store has no cluster yet.
-    """
+    """Start a downgrade that one random program fails to follow, and abort the rollout later."""
     machine = fault.pick_machine(alive=True)
     if machine is None:
         return False
@@ -328,11 +297,7 @@ def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | Star
 
 
 def orchestrate(fault: Injection) -> bool:
-    """Start a simulated operator's script that upgrades one node after the other.
-
-    The script asks the store for permission before it takes a node down. Return False if the
-    maximum number of scripts is already running.
-    """
+    """Start an `Orchestrator`, unless too many are running."""
     working = fault.world.orchestrators
     free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
     if not free:
@@ -344,11 +309,7 @@ def orchestrate(fault: Injection) -> bool:
 
 
 def roll_out(fault: Injection) -> bool:
-    """Start a rollout with random options; return False if none was started.
-
-    In a rollout, the cluster works through its nodes one after the other. Here it upgrades them,
-    runs a task on them, or puts the release of the acting version back on them.
-    """
+    """Start an upgrade, a task or a return to the acting version, with random options."""
     world, record = fault.world, fault.world.store.state.record
     newer = [
         release
@@ -387,10 +348,7 @@ def roll_out(fault: Injection) -> bool:
 
 
 def roll_out_slowly(fault: Injection) -> bool:
-    """Start an upgrade that lasts long enough for a dead member to be noticed during it.
-
-    Return False if none was started.
-    """
+    """Start an upgrade that lasts long enough for a dead member to be noticed during it."""
     world, record = fault.world, fault.world.store.state.record
     if record is None or record.acting is None or record.acting == world.versions[-1]:
         return False
@@ -405,11 +363,7 @@ def roll_out_slowly(fault: Injection) -> bool:
 
 
 def _run_failing_task(fault: Injection) -> bool:
-    """Let all nodes restart or run a named task, which fails on one of them.
-
-    The rollout leaves that node out, and an operator retries it. Return False if the task is
-    refused.
-    """
+    """Run a task that fails on one node, which the rollout leaves out and an operator retries."""
     strategy, task = _carefully(fault), fault.rng.choice(("restart", "patch"))
     if not fault.world.command(commands.StartTask(task, "operator", strategy=strategy)):
         return False
@@ -427,11 +381,7 @@ def _carefully(fault: Injection) -> Strategy:
 
 
 def _doubt(fault: Injection, looks: int) -> None:
-    """At random, roll back or pause an upgrade while its new behaviour can still be taken back.
-
-    That period, before the acting version rises, is called the probation. If the upgrade is not
-    stopped now, this function runs again after a delay, up to `looks` more times.
-    """
+    """At random, roll back or pause a probation, or else look again up to `looks` times."""
     record = fault.world.store.state.record
     if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
         stop = commands.AbortRollout("operator", "errors", rollback=True)
@@ -442,10 +392,7 @@ def _doubt(fault: Injection, looks: int) -> None:
 
 
 def _windows(fault: Injection) -> tuple[str, ...]:
-    """Return a one-minute maintenance window, which is open now or opens within a minute.
-
-    A rollout with this window upgrades nodes only during that time.
-    """
+    """Return a one-minute maintenance window, which is open now or opens within a minute."""
     now_ms = fault.world.store.now_ms(fault.world.agenda.now_s)
     minute = now_ms // 60_000 % (24 * 60) + fault.rng.choice((0, 1))
     begin, end = (f"{edge // 60 % 24:02}:{edge % 60:02}" for edge in (minute, minute + 1))
@@ -453,11 +400,7 @@ def _windows(fault: Injection) -> tuple[str, ...]:
 
 
 def roll_out_bad(fault: Injection) -> bool:
-    """Start a rollout of a bad version, whose health probes fail wherever it is installed.
-
-    Return False if the cluster has neither health probes nor measurements after an upgrade that
-    could notice the bad version, or if no rollout was started.
-    """
+    """Start a rollout of a bad version, whose health probes fail wherever it is installed."""
     world = fault.world
     if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
         return False
@@ -514,10 +457,7 @@ def _give_up_when_installed(fault: Injection, looks: int) -> None:
 
 
 def pause_rollout(fault: Injection) -> bool:
-    """Pause the rollout for a while.
-
-    Return False if the pause is refused.
-    """
+    """Pause the rollout for a while."""
     paused = fault.world.command(commands.PauseRollout("operator", "looking"))
     if paused:
         fault.later(0.5, 5.0, partial(fault.world.command, commands.ResumeRollout("operator")))
@@ -525,10 +465,7 @@ def pause_rollout(fault: Injection) -> bool:
 
 
 def retry_or_skip(fault: Injection) -> bool:
-    """Retry the upgrade step of a random node in the rollout, or else skip that node.
-
-    Return False if there is no rollout, or if the command is refused.
-    """
+    """Retry the upgrade step of a random node in the rollout, or else skip that node."""
     world, record = fault.world, fault.world.store.state.record
     if record is None or record.rollout is None or not world.machines:
         return False
@@ -540,10 +477,7 @@ def retry_or_skip(fault: Injection) -> bool:
 
 
 def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
-    """Abort the rollout, with or without a `rollback`; return False if that is refused.
-
-    Sometimes a second abort with random options follows, possibly after the rollout has ended.
-    """
+    """Abort the rollout, and sometimes once more with random options, perhaps after its end."""
     other = commands.AbortRollout(
         "operator", rollback=fault.rng.random() < 0.5, now=_hurries(fault)
     )
@@ -559,10 +493,7 @@ def _hurries(fault: Injection) -> bool:
 
 
 def leave(fault: Injection) -> bool:
-    """Make a random node leave the cluster, and start it again a few seconds later.
-
-    Return False if no node is running.
-    """
+    """Make a random node leave the cluster, and start it again a few seconds later."""
     if fault.rng.random() < _ARMED:
         arm_at(fault, fault.rng.choice(_LEAVE_POINTS))
 
@@ -599,10 +530,7 @@ def resign(fault: Injection) -> bool:
 
 
 def hold(fault: Injection) -> bool:
-    """Forbid the acting version to rise, as an operator can, and allow it again after a while.
-
-    Return False if the store is down.
-    """
+    """Forbid the acting version to rise, as an operator can, and allow it again after a while."""
     if not fault.world.store.up:
         return False
     fault.world.execute(SetHold("operator", "looking"), "operator")
@@ -611,10 +539,7 @@ def hold(fault: Injection) -> bool:
 
 
 def hold_for_a_while(fault: Injection) -> bool:
-    """Keep the acting version from rising, by an order that expires within a few seconds.
-
-    Return False if the store is down.
-    """
+    """Keep the acting version from rising, by an order that expires within a few seconds."""
     if not fault.world.store.up:
         return False
     until_ms = fault.world.store.now_ms(fault.world.agenda.now_s) + fault.rng.randint(200, 4000)
@@ -623,10 +548,7 @@ def hold_for_a_while(fault: Injection) -> bool:
 
 
 def exclude_stopped(fault: Injection) -> bool:
-    """Exclude a node whose process is certainly stopped.
-
-    Return False if no such member is found, or the store is down.
-    """
+    """Exclude a node whose process is certainly stopped."""
     machine = fault.pick_machine(alive=False)
     if machine is None or fault.world.is_running(machine.name):
         return False
@@ -635,11 +557,7 @@ def exclude_stopped(fault: Injection) -> bool:
 
 @on_a_machine
 def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
-    """Ask to remove a random running node from the cluster, without confirming that it stopped.
-
-    The store must refuse unless the node's membership has expired because its lease was not renewed
-    (R7). Return False if no running member is found, or the store is down.
-    """
+    """Try to exclude a running node, which the store must refuse until its lease has ended (R7)."""
     return _exclude(fault, machine, confirm_stopped=False)
 
 

@@ -10,11 +10,7 @@ from peerupgrade.lab.sim.redis_servers import DEFAULT_LAG_S, REPLICA_LAG_S
 
 
 def restart(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill the store's server, and restart it after a random delay.
-
-    With `loses_writes`, its last writes are lost, as in a failover to a lagging replica. Return
-    False if the store is already down.
-    """
+    """Kill the store and restart it later, perhaps without its last writes."""
     world, store = fault.world, fault.world.store
     if not store.up:
         return False
@@ -33,10 +29,7 @@ def restart(fault: Injection, *, loses_writes: bool) -> bool:
 
 
 def fail_over_unseen(fault: Injection) -> bool:
-    """Lose the store's last writes behind a proxy, which keeps all connections open.
-
-    Return False if the store is down.
-    """
+    """Lose the store's last writes behind a proxy, which keeps all connections open."""
     world = fault.world
     if world.store.up:
         world.store.lose()
@@ -45,11 +38,7 @@ def fail_over_unseen(fault: Injection) -> bool:
 
 
 def split(fault: Injection) -> bool:
-    """Fail the store over to its replica, while some machines keep using the old primary.
-
-    This split brain ends after a few seconds. Return False if the store is down or has no replica,
-    or if there are no machines.
-    """
+    """Fail over to the replica, while some machines use the old primary for a few more seconds."""
     world = fault.world
     machines = list(world.machines.values())
     if not (world.store.with_replica and world.store.up and machines):
@@ -74,29 +63,20 @@ def split(fault: Injection) -> bool:
 
 
 def rename(fault: Injection) -> bool:
-    """Change the store's Redis replication id as a failover would, but keep all connections.
-
-    Always return True, which means that the fault was injected.
-    """
+    """Change the store's Redis replication id as a failover would, but keep all connections."""
     fault.world.store.rename()
     return True
 
 
 def wipe(fault: Injection) -> bool:
-    """Empty the store (FLUSHALL).
-
-    Always return True, which means that the fault was injected.
-    """
+    """Empty the store (FLUSHALL)."""
     fault.world.store.wipe()
     fault.world.observe(fault.world, WritesLost())
     return True
 
 
 def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
-    """Kill a random server of the shared data, and restart it, optionally losing last writes.
-
-    Return False if no such server is running.
-    """
+    """Kill a random server of the shared data, and restart it, optionally losing last writes."""
     running = [store for store in fault.world.partitions if store.up]
     if not running:
         return False
@@ -113,10 +93,7 @@ def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
 
 
 def lose_replica_of_partition(fault: Injection) -> bool:
-    """Cut off the replica of one server of shared data, so that no write there is durable.
-
-    The replica returns after a while. Return False if there is no such server with a replica.
-    """
+    """Cut off the replica of one server of shared data, so that no write there is durable."""
     if not (fault.world.partitions and fault.world.config.with_replica):
         return False
     fault.unset_for_a_while(fault.rng.choice(fault.world.partitions), "replica_up", 0.5, 5.0)
@@ -124,10 +101,7 @@ def lose_replica_of_partition(fault: Injection) -> bool:
 
 
 def fill_partition(fault: Injection) -> bool:
-    """Fill the memory of one server of shared data, so that it refuses writes for a while.
-
-    Return False if the store itself holds all shared data.
-    """
+    """Fill the memory of one server of shared data, so that it refuses writes for a while."""
     if not fault.world.partitions:
         return False
     fault.set_for_a_while(fault.rng.choice(fault.world.partitions), "full", True, 0.5, 5.0)
@@ -135,29 +109,20 @@ def fill_partition(fault: Injection) -> bool:
 
 
 def fill(fault: Injection) -> bool:
-    """Fill the store's memory: it refuses writes for a while.
-
-    Always return True, which means that the fault was injected.
-    """
+    """Fill the store's memory: it refuses writes for a while."""
     fault.set_for_a_while(fault.world.store, "full", True, 0.5, 5.0)
     return True
 
 
 def lose_replica(fault: Injection) -> bool:
-    """Cut off the store's replica for a while, so that new writes would not survive a failover.
-
-    Return False if the store has no replica.
-    """
+    """Cut off the store's replica for a while, so that new writes would not survive a failover."""
     if fault.world.store.with_replica:
         fault.unset_for_a_while(fault.world.store, "replica_up", 0.5, 5.0)
     return fault.world.store.with_replica
 
 
 def jump_clock(fault: Injection) -> bool:
-    """Make the store's clock jump forward, so that keys expire early.
-
-    Do nothing and return False if nodes have leases, because leases trust that clock.
-    """
+    """Make the store's clock jump forward, unless nodes have leases, which trust that clock."""
     if fault.world.config.lease_s:
         return False
     fault.world.store.skew_ms += fault.rng.choice((200, 5000))

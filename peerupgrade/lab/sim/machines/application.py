@@ -36,10 +36,7 @@ _READS, _COMPARES, _DELETES = 0.3, 0.5, 0.65  # upper limits of the draws; the r
 
 
 def formats(world: Kernel, release: int) -> tuple[Version, ...]:
-    """Return the data formats that a release can read: its own, and the previous release's.
-
-    `release` is an index into the simulation's list of releases.
-    """
+    """Return the formats that the release with this index reads: its own, and the previous one."""
     return tuple(world.versions[max(0, release - 1) : release + 1])
 
 
@@ -60,10 +57,7 @@ class SimApplication:
         self.world.if_alive_after(machine, wait_s, partial(self._operate, machine))
 
     def _operate(self, machine: Machine) -> None:
-        """Begin a simulated read or write of shared data, and schedule the program's next one.
-
-        Nothing is read or written while the node is paused or does not serve.
-        """
+        """Begin a read or a write if the node is awake and serves, and schedule the next one."""
         assert machine.node is not None
         self.begin(machine)
         membership = machine.node.membership
@@ -117,11 +111,7 @@ class SimApplication:
         self.network.request(machine, requests.Fetch(COLLECTION, (key,)), answered)
 
     def _is_protected(self, machine: Machine) -> bool:
-        """True if a node's reads of shared data are guaranteed to return the newest write.
-
-        That is so if the node is a member, and does not use a store server that a failover has
-        replaced.
-        """
+        """True if a node is a member and uses no replaced server, so it reads the newest write."""
         member = self.world.store.state.members.get(machine.name)
         node = machine.node
         return (
@@ -132,12 +122,7 @@ class SimApplication:
         )
 
     def drain(self, machine: Machine, effect: Drain) -> None:
-        """Tell the node once its program's operations under the previous version have ended.
-
-        Only then may the node confirm a new acting version to the cluster (R15). The same applies
-        when the trial of a new version is called off, and the node confirms that it has stopped
-        using it (R37).
-        """
+        """Tell the node once operations of a previous or withdrawn version end (R15, R37)."""
         operations, behaviour = machine.operations, effect.behaviour
         report = partial(
             self.world.feed_result_later, machine, 0.0, effect, Drained(effect.attempt)

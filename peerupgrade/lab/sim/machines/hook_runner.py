@@ -36,11 +36,7 @@ _UNIT_S = (0.0, 0.3)
 
 
 def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
-    """Return the versions for which a simulated release has hooks.
-
-    The key `before` is for hooks that run before the acting version rises, and `migration` for
-    those that run afterwards. No version is newer than the release itself.
-    """
+    """Return, by phase, the versions up to a simulated release for which it has hooks."""
     every = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
     return {
         phase: frozenset(version for version in map(parse_version, texts) if version <= release)
@@ -63,10 +59,7 @@ class HookRunner:
     rng: Random
 
     def begin(self, machine: Machine, effect: RunHooks) -> None:
-        """Run the hooks that a master asks for.
-
-        They continue from the progress that is saved in the store.
-        """
+        """Run the hooks that a master asks for, from the progress that the store has saved."""
         run = _Run(machine, effect)
         self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
 

@@ -146,10 +146,7 @@ class Kernel(ABC):
         return list(self.places.values())
 
     def server_of(self, place: Place | None) -> SimStore:
-        """Return the server for one part of the shared data, creating it if needed.
-
-        For None, return the main store.
-        """
+        """Return a partition's server, creating it if needed, or for None the main store."""
         if place is None:
             return self.store
         if place not in self.places:
@@ -160,10 +157,7 @@ class Kernel(ABC):
 
     @property
     def data_stores(self) -> list[SimStore]:
-        """The simulated servers that hold shared data.
-
-        While the data is being moved to other servers, the old ones come first.
-        """
+        """The servers that hold shared data; while it is being moved, the old ones come first."""
         record = self.store.state.record
         if record is not None and record.acting is not None:  # a new cluster may give way
             # What the store has lost, the nodes still know.
@@ -198,10 +192,7 @@ class Kernel(ABC):
         """
 
     def lowest_supported(self, version: int) -> Version:
-        """Return the lowest version that a release supports, which is that of the previous release.
-
-        `version` is the index of the release in the simulation's list of releases.
-        """
+        """Return the lowest supported version of the release with this index: the previous one."""
         return self.versions[max(0, version - 1)]
 
     def why_unhealthy(self, machine: Machine) -> str:
@@ -221,10 +212,7 @@ class Kernel(ABC):
             machine.died_s = self.agenda.now_s
 
     def restart(self, machine: Machine, version: int | None = None) -> None:
-        """Kill a machine's node and start it again, optionally with another release.
-
-        `version` is the index of that release in the simulation's list of releases.
-        """
+        """Kill a machine's node and start it again, optionally with the release of this index."""
         self.kill(machine)
         machine.version = machine.version if version is None else version
         self.start(machine)
@@ -278,10 +266,7 @@ class Kernel(ABC):
         return machine.clock_was_s + (self.agenda.now_s - machine.drift_since_s) * machine.drift
 
     def set_clock(self, machine: Machine, *, drift: float, jump_s: float = 0.0) -> None:
-        """Make a machine's clock jump forward by `jump_s`, and then run at the pace `drift`.
-
-        A pace of 1 is exact, and 1.01 is 1% too fast.
-        """
+        """Make a machine's clock jump forward, and then run `drift` times as fast as it should."""
         machine.clock_was_s = self.clock_s(machine) + jump_s
         machine.drift_since_s, machine.drift = self.agenda.now_s, drift
 
@@ -315,11 +300,7 @@ class Kernel(ABC):
         machine.answers_due = _REPORT_ANSWERS
 
     def feed(self, machine: Machine, event: inputs.Input) -> None:
-        """Pass an event to a machine's node, and carry out the actions that the node asks for.
-
-        The event may be a reply of the store or a timer, for example. A paused node gets it when it
-        resumes, and a node that is down never does.
-        """
+        """Pass an input to a running node, once it is awake, and carry out its effects."""
         node, life = machine.node, machine.life
         if node is None:
             return
@@ -364,18 +345,11 @@ class Kernel(ABC):
     def feed_result_later(
         self, machine: Machine, delay_s: float, effect: effects.Effect, result: inputs.Input
     ) -> None:
-        """Tell a node the result of an action that it asked for, after a delay.
-
-        `effect` is that action, such as a write to disk. Nothing happens if the node has died by
-        then.
-        """
+        """Call `feed_result` after a delay, unless the node has died by then."""
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
     def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:
-        """Trigger the fault that is set for the moment "before" or "after" a node's action.
-
-        Return that fault, which happens only once, or None if none is set.
-        """
+        """Trigger, only once, and return any fault that is set "before" or "after" an action."""
         name = deed(effect)
         trap = self.traps.pop(f"{when} {name}", None) if name else None
         if trap is None:
@@ -433,10 +407,7 @@ class Kernel(ABC):
 
 
 def _is_answer(event: inputs.Input) -> bool:
-    """True if an input is the store's reply to one of the node's requests about its membership.
-
-    Replies do not count while the store may have lost writes and the members have not checked it.
-    """
+    """True if an input is a verified store's reply to a request about the node's membership."""
     if (
         not isinstance(event, inputs.StoreReplied)
         or event.requester is not effects.Requester.MEMBERSHIP

@@ -66,39 +66,23 @@ class Link:
 
 @dataclass(slots=True)
 class GuardedOperations:
-    """Counts a simulated program's running requests, by the version under which each began.
-
-    A request keeps that version until it ends, even if the acting version changes.
-    """
+    """Counts a simulated program's running requests, by the version under which each began."""
 
     running: Counter[Behaviour] = field(default_factory=Counter)
     waiting: list[tuple[Behaviour, Callable[[], None]]] = field(default_factory=list)
 
     @property
     def provisional(self) -> Version | None:
-        """The newest version that a running request uses on trial, or None if there is none.
-
-        A version is on trial while its behaviour is on although the acting version has not risen
-        yet.
-        """
+        """The newest version on probation that a running request uses, or None."""
         shown = (behaviour.provisional for behaviour, count in self.running.items() if count)
         return max(filter(None, shown), default=None)
 
     def drained(self, behaviour: Behaviour) -> bool:
-        """True if all running requests of the program use the given version's behaviour.
-
-        A node waits for this before it confirms a new acting version to the cluster (R15). It also
-        waits before it confirms that it has stopped using a version whose trial was called off
-        (R37).
-        """
+        """True if all running requests of the program use this behaviour (R15, R37)."""
         return all(not count or other == behaviour for other, count in self.running.items())
 
     def end(self, behaviour: Behaviour) -> None:
-        """Count one request of the program as finished; `behaviour` is the version that it used.
-
-        If it was the last request with an outdated version, call the callbacks that waited for
-        that.
-        """
+        """Count a request as finished, and after the last outdated one, call those who waited."""
         self.running[behaviour] -= 1
         waiting = []
         for kept, callback in self.waiting:
@@ -207,11 +191,7 @@ class Machine:
 
 
 def operating_node(membership: Membership, draining: Version | None) -> OperatingNode:
-    """Summarise a serving node's identity and versions for the checks of the invariants.
-
-    A version's behaviour can be turned on as a trial, before the acting version rises. `draining`
-    is such a version that running requests still use, perhaps after its trial has ended, or None.
-    """
+    """Summarise a serving node; `draining` is a provisional version that requests still use."""
     config, record = membership.config, membership.record
     assert membership.operating is not None
     return OperatingNode(

@@ -75,11 +75,7 @@ class Network:
     def request(
         self, machine: Machine, request: Request, answered: Callable[[Reply], None]
     ) -> None:
-        """Send a machine's request over the network, and call `answered` with the store's reply.
-
-        Most requests go to the main store. If the shared data is split across servers, a request
-        may also go to those that hold the data, and their replies are combined into one.
-        """
+        """Send a request to the store or its partitions, and call `answered` with one reply."""
         exchange = dialogue(request, machine.placing)
 
         def go_on(replies: list[Reply] | None) -> None:
@@ -146,10 +142,7 @@ class Network:
         self.world.agenda.after(STORE_TIMEOUT_S, partial(answer, Failed("timed out")))
 
     def call_lock(self, machine: Machine, call: CallLock) -> None:
-        """Send a node's request about the master's lock to one of the servers that vote on it.
-
-        The node gets the server's reply or, if that does not arrive in time, a refusal.
-        """
+        """Send a request to a lock server. If its reply is late, the node gets a refusal."""
         link = machine.link
         store = self._store_of(machine) if call.server == 0 else None
         server: SimStore | SimLockServer = store or self.world.locks[call.server - 1]
@@ -190,10 +183,7 @@ class Network:
             self.world.agenda.after(self.delay(machine) * 20, arrive_again)
 
     def _learn(self, machine: Machine, record: ClusterRecord | None) -> None:
-        """Update which servers a machine believes to hold shared data, from the cluster's state.
-
-        A real node does the same with the state (`record`) in each reply of the store.
-        """
+        """Let a machine learn the layout from the record in a reply, as a real node does."""
         if record is not None:
             machine.placing = latest_placing(machine.placing, record)
 
@@ -219,10 +209,7 @@ class Network:
     # --- pub/sub ----------------------------------------------------------------------------------
 
     def send_to_master(self, machine: Machine, message: broadcasts.FloorAcknowledged) -> None:
-        """Tell the master that a node knows that the acting version is about to rise.
-
-        The message travels as a broadcast through the store.
-        """
+        """Send the master a node's acknowledgement of a floor, as a broadcast through the store."""
         store = self._store_of(machine)
 
         def arrive() -> None:
@@ -287,11 +274,7 @@ class Network:
             self.world.feed(machine, inputs.MemberMessagesReceived(tuple(messages)))
 
     def subscribe(self, machine: Machine, *, members: bool) -> None:
-        """Subscribe a machine to the store's broadcasts, and retry until that succeeds.
-
-        With `members`, subscribe to the changes of members. Otherwise subscribe to the changes of
-        the cluster's state, such as its acting version.
-        """
+        """Subscribe a machine to the record's or the `members`' changes, with retries."""
         life, link = machine.life, machine.link
 
         def connected() -> None:

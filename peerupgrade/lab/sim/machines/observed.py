@@ -37,10 +37,7 @@ class EffectEmitted:
 
 @dataclass(frozen=True, slots=True)
 class StoreServed:
-    """A simulation event: a store has executed a request.
-
-    `before` is the state of the cluster before the request.
-    """
+    """A simulation event: a store has executed a request; `before` is its earlier record."""
 
     store: SimStore
     request: Request

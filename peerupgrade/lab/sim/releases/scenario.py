@@ -110,11 +110,7 @@ class ScenarioRun(Script):
         world.programs = Programs(world, rng, flaws, scenario.hosts, rng.uniform(1.5, 12.0))
 
     def play(self) -> None:
-        """Roll out the release, and check how that ends.
-
-        Raises:
-            ViolationError: The clients have seen something that must not happen.
-        """
+        """Roll out the release; raise `ViolationError` if clients see what must not happen."""
         world, scenario = self.world, self._scenario
         world.narrate(f"in another cluster, {scenario}")
         self._form()

@@ -61,11 +61,7 @@ class Series(Fleet):
         self._skipped: set[str] = set()
 
     def play(self) -> None:
-        """Run the story.
-
-        Raises:
-            ViolationError: The clients have seen something that must not happen.
-        """
+        """Run the story; raise `ViolationError` if clients see what must not happen."""
         world, ledger = self.world, self._ledger
         world.narrate(f"in another cluster, a series begins; takes_over={world.config.takes_over}")
         self._form()

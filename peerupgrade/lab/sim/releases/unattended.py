@@ -62,11 +62,7 @@ class Unattended(Script):
         self.world.programs = Programs(self.world, rng, {NEW: flaw}, hosts, rng.uniform(1.5, 12.0))
 
     def play(self) -> None:
-        """Run the story.
-
-        Raises:
-            ViolationError: The clients have seen something that must not happen.
-        """
+        """Run the story; raise `ViolationError` if clients see what must not happen."""
         world, rng = self.world, self._rng
         world.narrate(f"in another cluster, {self._way}, and the source {self._source}")
         self._form()
