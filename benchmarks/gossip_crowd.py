@@ -73,9 +73,10 @@ class GossipCrowd:
             everyone.update(beat)
         for beat in beats:
             node = Gossip(GossipConfig(beat.id, interval_s=interval_s), self.rng, Timers())
-            node.roster, node.me = everyone.clone() if probing else _beside(everyone), beat
+            node.roster, node.me = _beside(everyone), beat
             self.nodes[beat.id] = node
             if probing:
+                node.roster = dataclasses.replace(everyone, heartbeats=dict(everyone.heartbeats))
                 node.detector.begin(0.0)
                 due_s = node.detector.due_s
                 assert due_s is not None

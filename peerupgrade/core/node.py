@@ -10,7 +10,6 @@ results back as inputs. Nothing in here waits.
 from __future__ import annotations
 
 from collections.abc import Callable
-from copy import copy
 from dataclasses import dataclass, field
 from math import inf
 from typing import Literal, assert_never
@@ -224,30 +223,6 @@ class NodeCore:
         if self.peer_list is not None:
             effects += self.peer_list.follow(now, event)
         return effects
-
-    def clone(self, rng: Rng) -> NodeCore:
-        """Return an independent copy of the node, so that a test can try other orders of events."""
-        clone, timers = copy(self), copy(self.timers)
-        clone.rng, clone.timers = rng, timers
-        clone.membership = membership = self.membership.clone(rng, timers)
-        clone.session = Session(membership)
-        clone.mastership = mastership = copy(self.mastership)
-        clone.master = self.master.clone(timers)
-        clone.witness = clone.master.witness
-        clone.jobs = copy(self.jobs)
-        clone.jobs.account = copy(self.jobs.account)
-        clone.converter = converter = copy(self.converter)
-        clone.prober = prober = copy(self.prober)
-        clone.node_upgrade = walker = copy(self.node_upgrade)
-        clone.preparation = preparation = copy(self.preparation)
-        clone.judgement = judgement = copy(self.judgement)
-        walker.membership = prober.membership = preparation.membership = membership
-        walker.prober, walker.preparation = prober, preparation
-        judgement.membership, judgement.prober, judgement.timers = membership, prober, timers
-        mastership.rng = rng
-        mastership.timers = converter.timers = timers
-        prober.timers = timers
-        return clone
 
     def _nodes_of_other_releases(self) -> list[str]:
         """Return the names of reachable nodes whose installed version differs from this node's."""

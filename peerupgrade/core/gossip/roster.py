@@ -90,10 +90,6 @@ class Roster:
     digest: int = 0
     not_alive: Mapping[str, Condition] = field(default_factory=dict)
 
-    def clone(self) -> Roster:
-        """Return a copy that changes independently."""
-        return Roster(dict(self.heartbeats), self.present, self.digest, self.not_alive)
-
     def update(self, heartbeat: Heartbeat) -> bool:
         """Store a node's gossiped state; return False if it is not newer than the known one.
 

@@ -42,10 +42,6 @@ class Queue:
         """True while a cluster record is among the news."""
         return self._record_copies > 0
 
-    def clone(self) -> Queue:
-        """Return a copy that changes independently."""
-        return Queue(dict(self._copies), self._record, self._record_copies)
-
     def add(self, node_id: str, others: int) -> None:
         """Queue a node's heartbeat to be sent `COPIES` times, or once for each of the `others`."""
         self._copies[node_id] = min(COPIES, others)

@@ -12,7 +12,6 @@ and `store_copy` has the copy. In all methods, `now` is the node's own clock in 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from copy import copy
 from dataclasses import dataclass, field
 from math import inf
 
@@ -150,16 +149,6 @@ class Master:
     def fenced(self) -> bool:
         """True once the store has answered that there is a newer master."""
         return self.state is State.FENCED
-
-    def clone(self, timers: Timers) -> Master:
-        """Return an independent copy that uses `timers`, for the simulator."""
-        clone = copy(self)
-        clone.timers = timers
-        clone.hooks, clone.conversion = copy(self.hooks), copy(self.conversion)
-        clone.moving, clone.witness = copy(self.moving), copy(self.witness)
-        clone.attendance, clone.quarantine = copy(self.attendance), copy(self.quarantine)
-        clone.known, clone.pauses = copy(self.known), copy(self.pauses)
-        return clone
 
     def _advance(self, event: Event) -> None:
         self.state = next_state(self.state, event)

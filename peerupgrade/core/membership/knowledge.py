@@ -6,7 +6,6 @@ Two parts change it. A `Session` takes in inputs and the store's replies. It the
 
 from __future__ import annotations
 
-from copy import copy
 from dataclasses import dataclass, field
 from enum import StrEnum
 from math import inf
@@ -347,17 +346,3 @@ class Membership:
             self.state_since_s = self.now_s
         self.state, self.reason, self.rule = state, reason, rule
         return self.switch.stop(reason)
-
-    def clone(self, rng: Rng, timers: Timers) -> Membership:
-        """Return an independent copy, so that the simulator can try other events on it."""
-        clone = copy(self)
-        clone.rng, clone.timers = rng, timers
-        clone.lease, clone.switch, clone.disk = (
-            copy(self.lease),
-            copy(self.switch),
-            copy(self.disk),
-        )
-        clone.registration, clone.calls = copy(self.registration), copy(self.calls)
-        clone.lease.timers = clone.disk.timers = timers
-        clone.disk.rng = rng
-        return clone

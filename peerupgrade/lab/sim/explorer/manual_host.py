@@ -11,6 +11,7 @@ from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import Broadcast, Subscribed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
+from peerupgrade.lab.sim.explorer.cloning import clone_core
 
 SOON_S = 0.3  # a timer this near may fire although the clock stands still
 
@@ -116,7 +117,7 @@ class Host:
         host.timers = dict(self.timers)
         host.draws = copy(self.draws)
         if self.node is not None:
-            host.node = self.node.clone(host.draws)
+            host.node = clone_core(self.node, host.draws)
         return host
 
     @property
