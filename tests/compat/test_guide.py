@@ -2,16 +2,20 @@
 
 import re
 import zipfile
+from collections import defaultdict
+from itertools import chain
+from pathlib import Path
 
 import pytest
 from aiohttp.test_utils import TestClient, TestServer
 
-from peerupgrade.adapters.compat.guide import SECTIONS
+from peerupgrade.adapters.compat.guide import HEADINGS, SECTIONS
 from peerupgrade.api.server import make_app
 from peerupgrade.cli.look_up.guide import guide
 from peerupgrade.errors import NotFoundError
 from peerupgrade.guide import heading_id, page, section, topics
-from tests.support.releases import DIRECTORY
+from peerupgrade.guide.html import html_page
+from tests.support.releases import RELEASES
 
 
 @pytest.mark.parametrize("old", SECTIONS)
@@ -44,20 +48,57 @@ def test_a_section_ends_at_the_next_heading_of_its_level():
         section("store", "nonsense")
 
 
-@pytest.mark.parametrize("wheel", sorted(DIRECTORY.glob("*/*.whl")), ids=lambda one: one.name)
+def links_of(files):
+    """Return a link to each page and heading of a release's guide, and those in its other texts."""
+    links = set()
+    for name, text in files.items():
+        if found := re.fullmatch(r"peerupgrade/guide/([\w-]+)\.md", name):
+            headings = re.findall(r"(?m)^#+ (.*)", re.sub(r"(?ms)^```.*?^```", "", text))
+            # A link to the title needs no anchor, because a browser starts at the top.
+            links |= {found[1], *(f"{found[1]}#{heading_id(one)}" for one in headings[1:])}
+        else:
+            joined = re.sub(r'"\n\s*f?"', "", text)  # a message may span several literals
+            links.update(re.findall(r"peerupgrade guide ([a-z][\w-]+)", joined))
+            links.update(map("".join, re.findall(r"guide/([\w-]+)\.md(#[\w-]+)?", joined)))
+    return links - {"changelog#unreleased"}  # that section is always at the top, too
+
+
+def released_links(release):
+    if release.name == "0.1.0":  # its wheel was not kept
+        return Path(__file__).with_name("links-0.1.0.txt").read_text().split()
+    with zipfile.ZipFile(next(release.glob("*.whl"))) as wheel:
+        return links_of({one: wheel.read(one).decode(errors="replace") for one in wheel.namelist()})
+
+
+def test_links_are_found_in_pages_and_in_messages():
+    files = {"peerupgrade/guide/a.md": "# A\n## B c", "x.py": '"peerupgrade guide"\n  " store"'}
+    assert links_of(files) == {"a", "a#b-c", "store"}
+
+
 @pytest.mark.asyncio
-async def test_links_to_pages_and_headings_of_a_release_still_arrive(wheel):
-    """The changelog is exempt: its headings change with every release."""
-    pages = zipfile.Path(wheel, "peerupgrade/guide/").iterdir()
-    before = {one.stem: one.read_text("utf-8") for one in pages if one.suffix == ".md"}
-    del before["changelog"]
+async def test_the_links_of_every_release_still_arrive():
+    wanted = defaultdict(set)
+    for release in RELEASES:
+        for link in released_links(release):
+            topic, *heading = link.split("#")
+            wanted[topic].update(heading)
     lost = []
     async with TestClient(TestServer(make_app(None, (), loopback=True))) as browser:
-        for topic, text in before.items():
+        for topic, headings in wanted.items():
             response = await browser.get(f"/guide/{topic}")
-            assert response.status == 200, topic
+            assert response.status == 200, f"add {topic} to SECTIONS in compat/guide.py"
             if not response.history:  # otherwise, the redirect has named a section
                 names = re.findall(r' id="([^"]+)"', await response.text())
-                headings = map(heading_id, re.findall(r"^##+ (.*)", text, re.MULTILINE))
-                lost += [f"{topic}#{one}" for one in headings if one not in names]
-    assert lost == [], "add them to HEADINGS in compat/guide.py"
+                lost += [f"{topic}#{one}" for one in sorted(headings) if one not in names]
+    assert not lost, f"add these to HEADINGS in compat/guide.py: {' '.join(lost)}"
+
+
+def test_no_old_anchor_hides_a_heading_of_today():
+    """A browser goes to the first of two equal anchors."""
+    hidden = [
+        f"{topic}#{old}"
+        for topic, headings in HEADINGS.items()
+        for old in chain(*headings.values())
+        if f' id="{old}"' in html_page(topic)
+    ]
+    assert not hidden

@@ -84,8 +84,11 @@ def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
     assert [row for row in rows if re.findall(r"\| (\d+) ms", row) not in medians] == []
 
 
-def test_the_architecture_names_files_that_exist():
-    named = set(re.findall(r"`([a-z_/]+/[a-z_/.]*|[a-z_]+\.py)`", page("architecture")))
+@pytest.mark.parametrize(
+    "path", [PAGES["architecture"], ROOT / ".github/CONTRIBUTING.md"], ids=lambda path: path.stem
+)
+def test_the_pages_for_contributors_name_files_that_exist(path):
+    named = set(re.findall(r"`([a-z_/]+/[a-z_/.]*|[a-z_]+\.py)`", path.read_text())) - {"dist/"}
     places = (ROOT, ROOT / "peerupgrade")
     assert [one for one in named if not any((place / one).exists() for place in places)] == []
 

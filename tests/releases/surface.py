@@ -198,9 +198,12 @@ def breaks(before, now, path=()):
 def unannounced(before, now, changelog, since):
     """List what was removed, and the changes that the changelog does not announce.
 
-    A section "Changed" of a release after `since` must name what has changed, as code.
+    A section "Changed" of a release after `since` must name what has changed, as code. The
+    development builds share one such section, in which each row begins with its build.
     """
-    later, _ = changelog.split(f"\n## {since} ")
+    later, _ = re.split(
+        rf"\n(?:##|\|) {re.escape(since)} (?:- |\| \w[\w ]* \| )", changelog, maxsplit=1
+    )
     parts = re.split(r"^###? ", later, flags=re.MULTILINE)
     changed = "".join(part for part in parts if part.startswith("Changed\n"))
     announced = set(re.findall(r"`([^`]+)`", changed))

@@ -24,12 +24,23 @@ SECTIONS: Mapping[str, str] = {
     "self-upgrade": "deploy#upgrade-peerupgrade-itself",
     "sizing": "store#size-and-cost",
     "versions": "guarantees#how-versions-are-compared",
-    "words": "concepts#glossary",
+    "words": "glossary#terms",
 }
 
 # Page -> heading that has the text today -> old headings. "" is the beginning of the page.
 HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
-    "architecture": {"": ("the-way-of-one-input",), "tests-and-benchmarks": ("work-on-it",)},
+    "architecture": {
+        "": ("the-way-of-one-input",),
+        "tests-and-benchmarks": ("work-on-it", "to-add-something-touch-these"),
+    },
+    "changelog": {
+        "": ("added", "fixed", "what-to-do"),
+        "development-builds-of-020": (
+            *("020dev0---2026-12-21", "020dev1---2026-12-26"),
+            *("020dev2---2026-12-28", "020dev3---2026-12-29"),
+        ),
+        "010---2026-11-27": ("010---2026-12-19",),
+    },
     "comparison": {"": ("which-one-do-i-need", "what-you-give-up")},
     "containers": {
         "": ("commands-without-a-node",),
@@ -76,7 +87,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
     "rollouts": {
         "": ("all-options", "intervene", "what-you-can-rely-on"),
         "notifications": ("how-notifications-are-delivered",),
-        "ways-out": ("after-a-skip-or-an-abort",),
+        "ways-out": ("after-a-skip-or-an-abort", "limits-and-special-cases"),
         "choose-the-time": ("only-at-night",),
         "keep-a-rollback-possible": ("keep-the-way-back-open", "try-the-new-behaviour-first"),
     },
@@ -100,7 +111,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "how-the-database-is-protected": ("what-protects-the-database",),
     },
     "store": {
-        "": ("one-server", "sentinel", "redis-cluster", "tls", "lock-servers", "several-clusters"),
+        "": ("one-server", "redis-cluster", "tls", "lock-servers", "several-clusters"),
         "a-user-with-least-privilege": ("a-user-with-few-rights",),
         "change-the-number-of-partitions": ("choose-another-number-later",),
     },
