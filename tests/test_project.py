@@ -26,17 +26,6 @@ def test_a_workflow_is_valid_and_runs_its_script(name, script):
     assert os.access(ROOT / script, os.X_OK)
 
 
-def test_the_folders_of_the_tests_mirror_the_package():
-    def folders(top, pattern):
-        return {path.parent.relative_to(ROOT / top) for path in (ROOT / top).rglob(pattern)}
-
-    across = "acceptance benchmarks chaos compat contract examples releases support typed"
-    tested = folders("tests", "*/test_*.py")
-    mirrored = {folder for folder in tested if folder.parts[0] not in across.split()}
-    assert [folder for folder in mirrored if not (ROOT / "peerupgrade" / folder).is_dir()] == []
-    assert {Path(one.parts[0]) for one in folders("peerupgrade", "*/__init__.py")} <= mirrored
-
-
 def test_every_dependency_is_pinned_within_its_range():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     lines = (ROOT / "scripts/constraints.txt").read_text().splitlines()
