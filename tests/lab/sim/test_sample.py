@@ -1,0 +1,33 @@
+"""A sample of broken lines counts only the failures that those lines cause."""
+
+import subprocess
+
+import pytest
+
+from tests.lab.sim.sample import Sample, draw
+
+OLD = "def old():\n    return True\n"
+NEW = "def tested():\n    return True\ndef untested():\n    return True\n"
+TESTS = """import subprocess, sys
+def test_always_fails():
+    assert False
+def test_in_a_child():
+    subprocess.check_call([sys.executable, "-c", "import app.a; assert app.a.tested()"], cwd="/")
+"""
+
+
+@pytest.mark.trial
+def test_only_a_changed_line_with_a_test_is_noticed(tmp_path):
+    git = ["git", "-C", tmp_path, "-c", "user.name=a", "-c", "user.email=a@example.org"]
+    subprocess.check_call([*git, "init"])
+    for name, text in (("tests/test_a.py", TESTS), ("app/a.py", OLD), ("app/a.py", OLD + NEW)):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+        subprocess.check_call([*git, "add", "."])
+        subprocess.check_call([*git, "commit", "-m", name])
+    lines = draw(tmp_path, "HEAD~", ("app/",), seed=1)
+    assert sorted(line.function for line in lines) == ["tested", "untested"]
+    sample = Sample(tmp_path, lines)
+    sample.judge(lines, *sample.all_tests())
+    noticed = {line.function: test for line, test in sample.noticed.items()}
+    assert noticed == {"tested": "tests/test_a.py::test_in_a_child"}
