@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+
+from aiohttp import ClientError
+
+Request = Callable[[], Awaitable[str | None]]  # returns the answer, or None if it has sent nothing
 
 _TIMEOUT_S = 60.0
 _PAUSE_S = 0.005
 
 
 class Load:
-    """Clients of one service; each request has a connection of its own.
+    """Clients of one service.
 
     Args:
-        address: IP:PORT, or the path of a socket.
+        address: IP:PORT, or the path of a socket. Only `ask` needs it.
 
     Attributes:
         answers: how often each text was the answer.
@@ -24,14 +28,14 @@ class Load:
         longest_pause_s: longest time without an answer.
     """
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str = "") -> None:
         self.address = address
         self.answers, self.failed = Counter[str](), Counter[str]()
         self.longest_pause_s = 0.0
         self._answered_s = time.monotonic()
 
     async def ask(self, path: str = "/") -> str:
-        """Send one request, and return the text of its answer.
+        """Send one request on a connection of its own, and return the text of its answer.
 
         Raises:
             OSError: the connection failed, or the answer is an error.
@@ -51,28 +55,34 @@ class Load:
             raise OSError(f"it answers {head[:20]!r}")
         return text
 
-    async def keep_asking(self) -> None:
-        """Ask until this is cancelled."""
+    @asynccontextmanager
+    async def clients(self, *requests: Request) -> AsyncIterator[Load]:
+        """Run one client for each request, which repeats it until the block ends."""
+        asking = [asyncio.create_task(self._repeat(request)) for request in requests]
+        try:
+            yield self
+        finally:
+            for task in asking:
+                task.cancel()
+            endings = await asyncio.gather(*asking, return_exceptions=True)
+        for ending in endings:
+            if isinstance(ending, Exception):  # a client that has crashed counts no failures
+                raise ending
+
+    async def _repeat(self, request: Request) -> None:
         while True:
             try:
-                self.answers[await self.ask()] += 1
-            except OSError as error:  # also a time-out
+                if (answer := await request()) is not None:
+                    self.answers[answer] += 1
+                    now_s = time.monotonic()
+                    self.longest_pause_s = max(self.longest_pause_s, now_s - self._answered_s)
+                    self._answered_s = now_s
+            except (OSError, ClientError) as error:  # also a time-out
                 self.failed[repr(error)] += 1
-            else:
-                now_s = time.monotonic()
-                self.longest_pause_s = max(self.longest_pause_s, now_s - self._answered_s)
-                self._answered_s = now_s
             await asyncio.sleep(_PAUSE_S)
 
 
-@asynccontextmanager
-async def under_load(address: str, clients: int = 8) -> AsyncIterator[Load]:
+def under_load(address: str, clients: int = 8) -> AbstractAsyncContextManager[Load]:
     """Keep clients busy, and yield what they have seen."""
     load = Load(address)
-    asking = [asyncio.create_task(load.keep_asking()) for _ in range(clients)]
-    try:
-        yield load
-    finally:
-        for task in asking:
-            task.cancel()
-        await asyncio.gather(*asking, return_exceptions=True)
+    return load.clients(*[load.ask] * clients)

@@ -12,8 +12,8 @@ import shutil
 import signal
 import socket
 import sys
-from collections import Counter
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -21,6 +21,7 @@ import aiohttp
 import pytest
 from redis.asyncio import Redis
 
+from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.errors import ExitCode
@@ -37,21 +38,9 @@ _AGENTS = int(os.environ.get("AGENTS", "6"))
 _CLIENTS = 8
 
 
-class Load:
-    """Clients that each keep one connection, and count who answers on which."""
-
-    def __init__(self, url):
-        self.url, self.answers, self.failed = url, Counter(), []
-
-    async def keep_asking(self, path):
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=1)) as session:
-            while True:
-                try:
-                    async with session.get(self.url + path) as response:
-                        self.answers[tuple(await response.json(content_type=None))] += 1
-                except aiohttp.ClientError as error:
-                    self.failed.append(repr(error))
-                await asyncio.sleep(0.01)
+async def who_answers(session, url):
+    async with session.get(url, raise_for_status=True) as response:
+        return await response.text()
 
 
 @pytest.mark.trial(ci=True)
@@ -63,27 +52,21 @@ async def test_no_request_notices_that_the_agent_is_replaced(agents, last_releas
     agents.start("a", bootstrap_expect="2", run=run)
     agents.start("b", bootstrap_expect="2")
     await agents.formed("a", "b")
-    load = Load(f"http://127.0.0.1:{port}")
-    async with asyncio.TaskGroup() as clients:
-        asking = [
-            clients.create_task(load.keep_asking("/slow" if number % 2 else "/"))
-            for number in range(_CLIENTS)
-        ]
-        await eventually(lambda: _all_connected(load))
+    async with AsyncExitStack() as stack:
+        requests = []
+        for path in ("", "slow") * (_CLIENTS // 2):
+            session = await stack.enter_async_context(aiohttp.ClientSession())  # keeps a connection
+            requests.append(partial(who_answers, session, f"http://127.0.0.1:{port}/{path}"))
+        load = await stack.enter_async_context(Load().clients(*requests))
+        await until(lambda: len(load.answers) == _CLIENTS)
         load.failed.clear()  # the program has just started
         connections = set(load.answers)
         for number in range(_TIMES):
             await agents.replace("a", release=last_release if number % 2 else this_release)
-        for task in asking:
-            task.cancel()
-    assert load.failed == []
+    assert load.failed == {}
     assert set(load.answers) == connections, "one process, and the same connections to the end"
     assert min(load.answers.values()) > _TIMES
     print(f"{load.answers.total()} requests during {_TIMES} replacements")
-
-
-async def _all_connected(load):
-    return len(load.answers) == _CLIENTS
 
 
 async def test_an_installed_version_is_noticed_while_the_agent_is_replaced(agents):

@@ -4,13 +4,12 @@ import asyncio
 import signal
 import socket
 import sys
-from collections import Counter
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 import pytest_asyncio
 
+from benchmarks.load import Load
 from peerupgrade.errors import ExitCode
 from tests.support.releases import unpack
 from tests.support.waiting import eventually, until
@@ -32,7 +31,7 @@ class Service:
     """One agent with a server, which gets requests while the file `ready` exists."""
 
     def __init__(self, agents):
-        self.agents, self.home, self.answers = agents, agents.directory, Counter()
+        self.agents, self.home = agents, agents.directory
         with socket.create_server(("127.0.0.1", 0)) as free:
             self.port = free.getsockname()[1]
         (self.home / "steps.sh").write_text(STEPS)
@@ -66,15 +65,13 @@ class Service:
     def steps(self):
         return (self.home / "steps").read_text().split()
 
-    def request(self):
+    async def request(self):
         (self.home / "busy").touch()
         try:
-            if (self.home / "ready").exists():
-                with urlopen(f"http://127.0.0.1:{self.port}/", timeout=60) as page:
-                    self.answers[page.read().decode()] += 1
-        except OSError:
-            self.answers["failed"] += 1
-        (self.home / "busy").unlink()
+            is_ready = (self.home / "ready").exists()
+            return await Load(f"127.0.0.1:{self.port}").ask() if is_ready else None
+        finally:
+            (self.home / "busy").unlink()
 
 
 @pytest_asyncio.fixture
@@ -87,20 +84,15 @@ async def service(agents):
 
 
 async def test_the_recipe_loses_no_request(service):
-    async def load():
-        while True:
-            await asyncio.to_thread(service.request)
-            await asyncio.sleep(0.002)
-
-    client = asyncio.create_task(load())
-    await until(lambda: service.answers.total() > 20)
-    await service.stop()
-    service.start()
-    await eventually(lambda: service.succeeds("slot return a"))
-    steps, before = service.steps(), service.answers.total()
-    await until(lambda: service.answers.total() > before + 20)
-    client.cancel()
-    assert (service.answers["failed"], steps) == (0, ["drain", "undrain"])
+    async with Load().clients(service.request) as load:
+        await until(lambda: load.answers.total() > 20)
+        await service.stop()
+        service.start()
+        await eventually(lambda: service.succeeds("slot return a"))
+        steps, before = service.steps(), load.answers.total()
+        await until(lambda: load.answers.total() > before + 20)
+    assert load.failed == {}
+    assert steps == ["drain", "undrain"]
 
 
 @pytest.mark.trial
