@@ -8,7 +8,8 @@ import os
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Sequence
+from asyncio.subprocess import DEVNULL, PIPE
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -35,7 +36,8 @@ async def agents(count: int) -> AsyncIterator[list[int]]:
         }
         started: list[asyncio.subprocess.Process] = []
         try:
-            started += [await _agent(f"a{number}", count, environment) for number in range(count)]
+            words = ("node", "--installed", "1.0", "--bootstrap-expect", str(count), "--name")
+            started += [await start_command(environment, *words, f"a{one}") for one in range(count)]
             await _formed(count, environment)
             yield [one.pid for one in started]
         finally:
@@ -46,21 +48,21 @@ async def agents(count: int) -> AsyncIterator[list[int]]:
             await server.stop()
 
 
-async def _agent(name: str, count: int, environment: dict[str, str]) -> asyncio.subprocess.Process:
+async def start_command(
+    environment: Mapping[str, str], *words: str, cwd: str | None = None, stdout: int = DEVNULL
+) -> asyncio.subprocess.Process:
+    """Start a command of peerupgrade, such as an agent."""
+    command = (sys.executable, "-m", "peerupgrade", *words)
     return await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "peerupgrade", "node", "--name", name, "--installed", "1.0",
-        "--bootstrap-expect", str(count), env=environment,
-        stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.DEVNULL,
-    )  # fmt: skip
+        *command, cwd=cwd, env=environment, stdout=stdout, stderr=DEVNULL
+    )
 
 
 async def _formed(count: int, environment: dict[str, str]) -> None:
     async with asyncio.timeout(_FORMED_TIMEOUT_S):
         while True:
-            asking = await asyncio.create_subprocess_exec(
-                sys.executable, "-m", "peerupgrade", "members", "--node", "a0", "-o", "json",
-                env=environment, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.DEVNULL,
-            )  # fmt: skip
+            words = ("members", "--node", "a0", "-o", "json")
+            asking = await start_command(environment, *words, stdout=PIPE)
             printed, _ = await asking.communicate()
             members = json.loads(printed)["members"] if printed.strip() else []
             if sum(member["operating"] is not None for member in members) == count:

@@ -8,10 +8,10 @@ import shlex
 import signal
 import sys
 import tempfile
-from asyncio.subprocess import DEVNULL
 from collections.abc import Mapping
 from pathlib import Path
 
+from benchmarks.agents import start_command
 from benchmarks.frame import Figures, Goal, Run
 from benchmarks.load import Load, under_load
 from peerupgrade.adapters.embedded.address import free_port
@@ -83,30 +83,18 @@ async def _upgraded(*, listens: bool) -> Load:
     with tempfile.TemporaryDirectory(prefix="peerupgrade-bench-") as home:
         address = f"127.0.0.1:{free_port()}"
         environment = _settings(Path(home), address, listens=listens)
-        agent = await _start(home, environment, "node")
+        agent = await start_command(environment, "node", cwd=home)
         try:
             await _until_it_answers(address)
             async with under_load(address) as load:
                 words = ("upgrade", "start", "2.0", "--soak", "0s", "--wait")
-                upgrading = await _start(home, environment, *words)
+                upgrading = await start_command(environment, *words, cwd=home)
                 if await upgrading.wait() or await load.ask() != "2.0":
                     raise RuntimeError("the upgrade has failed")
             return load
         finally:
             agent.send_signal(signal.SIGTERM)
             await agent.wait()
-
-
-async def _start(
-    home: str, environment: Mapping[str, str], *words: str
-) -> asyncio.subprocess.Process:
-    return await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "peerupgrade", *words),
-        cwd=home,
-        env=environment,
-        stdout=DEVNULL,
-        stderr=DEVNULL,
-    )
 
 
 async def _until_it_answers(address: str) -> None:

@@ -43,7 +43,7 @@ class Process:
         self.said = []
         self.changed = asyncio.Condition()
 
-    async def start(self, settings):
+    async def start(self, settings, **options):
         env = {**os.environ, **self.variables, "WORKER_SETTINGS": json.dumps(settings)}
         with self.log.open("ab") if self.log else nullcontext() as stderr:
             self.process = await asyncio.create_subprocess_exec(
@@ -54,6 +54,7 @@ class Process:
                 stderr=stderr,
                 env=env,
                 start_new_session=True,  # a Ctrl-C is for whoever runs the tests
+                **options,
             )
         self.reading = asyncio.create_task(self._read())
 
@@ -93,9 +94,9 @@ class Process:
         """Every version at which the node was about to operate, in order."""
         return [what["operates"] for what in self.said if "operates" in what]
 
-    async def end(self):
+    async def end(self, how=None):
         if self.process.returncode is None:
             self.signal(signal.SIGCONT)
-            self.signal(signal.SIGKILL)
-        await self.reading
+            self.signal(how or signal.SIGKILL)
+        await asyncio.shield(self.reading)  # a cancelled call can be repeated
         self.process.stdin.close()

@@ -1,4 +1,4 @@
-"""One node with a client in it, as a process: `python -m tests.runtime.collections.client JSON`.
+"""One node with a client in it, as a `Process` of `tests/support/process.py`.
 
 The client reads and writes its own keys as fast as it can. Its journal survives SIGKILL:
 
@@ -12,7 +12,6 @@ import asyncio
 import json
 import os
 import signal
-import sys
 from pathlib import Path
 from random import Random
 
@@ -106,9 +105,9 @@ async def main(given):
     client = Client(given, node, Journal(Path(given["journal"]), given["number"]))
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, client.ended.set)
     async with node:
-        print("operates", flush=True)
+        print(json.dumps({"operates": True}), flush=True)
         await client.run()
 
 
 if __name__ == "__main__":
-    asyncio.run(main(json.loads(sys.argv[1])))
+    asyncio.run(main(json.loads(os.environ["WORKER_SETTINGS"])))

@@ -11,7 +11,6 @@ counters and a scan agree.
 import argparse
 import asyncio
 import contextlib
-import json
 import os
 import signal
 import sys
@@ -34,8 +33,10 @@ from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.requests import ReadSnapshot, Scan
 from tests.runtime.collections.client import FIRST, Journal, key_of
 from tests.runtime.collections.conftest import register_1
+from tests.support.process import Process
 
 _ROOT = Path(__file__).parents[3]
+_CLIENT = Path(__file__).with_name("client.py")
 _BATCH = 1000
 
 
@@ -84,26 +85,18 @@ class Worker:
             "records": self.load.size.records,
             "journal": str(self.journal),
         }
-        with (self.load.home / f"{self.name}.log").open("ab") as log:
-            self.process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "tests.runtime.collections.client", json.dumps(given)),
-                cwd=_ROOT,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=log,
-                preexec_fn=die_with_parent(os.getpid()),
-            )
+        log = self.load.home / f"{self.name}.log"
+        process = Process(self.name, _CLIENT, log, PYTHONPATH=str(_ROOT), PYTHONSAFEPATH="1")
+        await process.start(given, preexec_fn=die_with_parent(os.getpid()))
+        self.process = process
 
     async def operates(self):
-        line = await self.process.stdout.readline()
-        assert line == b"operates\n", (self.load.home / f"{self.name}.log").read_text()[-2000:]
-
-    async def end(self, how):
-        self.process.send_signal(how)
-        await self.process.wait()
+        said = await self.process.hear("operates", "exit")
+        assert "operates" in said, self.process.log.read_text()[-2000:]
 
     async def again(self, how, installed=None):
         async with self.turn:
-            await self.end(how)
+            await self.process.end(how)
             self.installed = installed or self.installed
             await self.start()
             if how is signal.SIGTERM:  # whoever kills the master waits for its turn
@@ -157,13 +150,12 @@ class Load:
             killing.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await killing
-            await asyncio.gather(*(worker.end(signal.SIGTERM) for worker in self.workers))
+            await asyncio.gather(*(worker.process.end(signal.SIGTERM) for worker in self.workers))
             await self._judge()
         finally:
             for worker in self.workers:
-                if worker.process is not None and worker.process.returncode is None:
-                    worker.process.kill()
-                    await worker.process.wait()
+                if worker.process is not None:
+                    await worker.process.end()
             await self.store.aclose()
         return self.outcome
 
