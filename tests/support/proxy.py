@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import deque
 from enum import Flag, auto
 
 from tests.support.server import stop_listening
@@ -20,11 +21,42 @@ class Way(Flag):
 _NEITHER = Way(0)
 
 
-class Proxy:
-    """Forwards 127.0.0.1:`port` to `target`, a `(host, port)`; None refuses."""
+class _Delayed:
+    """A writer and its transport, whose calls take effect a round trip later."""
 
-    def __init__(self, target):
+    def __init__(self, writer, round_trip_s):
+        self._writer, self._round_trip_s = writer, round_trip_s
+        self._loop = asyncio.get_running_loop()
+        self._connected_s = self._loop.time() + round_trip_s
+        self._held = deque()  # timers with the same time fire in any order
+        self.drain, self.transport = writer.drain, self
+
+    def write(self, data):
+        self._held.append(data)
+        sent_s = max(self._loop.time(), self._connected_s)
+        self._loop.call_at(sent_s + self._round_trip_s, self._pass_on)
+
+    def abort(self):
+        self.write(b"")
+
+    def _pass_on(self):
+        if not (data := self._held.popleft()):
+            self._writer.transport.abort()
+        elif not self._writer.is_closing():
+            self._writer.write(data)
+
+
+class Proxy:
+    """Forwards 127.0.0.1:`port` to `target`, a `(host, port)`; None refuses.
+
+    With `round_trip_s`, it holds back everything that clients send for that long, and passes the
+    server's bytes on at once. Clients cannot tell that from half of the delay in each direction. A
+    new connection costs another round trip, as the handshake of TCP does.
+    """
+
+    def __init__(self, target, round_trip_s=0.0):
         self.target = target
+        self._round_trip_s = round_trip_s
         self._tasks = set()
         self._writers = set()
         self._refuses = False
@@ -33,7 +65,7 @@ class Proxy:
         self._flows.set()
 
     async def __aenter__(self):
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0, backlog=4096)
         self.port = self._server.sockets[0].getsockname()[1]
         return self
 
@@ -84,9 +116,10 @@ class Proxy:
             with contextlib.suppress(OSError):
                 far_reader, far_writer = await asyncio.open_connection(*self.target)
                 self._writers.add(far_writer)
+                far = _Delayed(far_writer, self._round_trip_s) if self._round_trip_s else far_writer
                 try:
                     await asyncio.gather(
-                        self._pump(reader, far_writer, Way.REQUESTS),
+                        self._pump(reader, far, Way.REQUESTS),
                         self._pump(far_reader, writer, Way.REPLIES),
                     )
                 finally:

@@ -1,12 +1,14 @@
 """The proxy of the tests does what they rely on."""
 
 import asyncio
+import time
 from contextlib import asynccontextmanager
 
 import pytest
 
 from tests.support.proxy import Proxy, Way
 from tests.support.server import answering
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -14,7 +16,7 @@ _SILENCE_S = 0.1
 
 
 @asynccontextmanager
-async def behind_proxy():
+async def behind_proxy(round_trip_s=0.0):
     """Start an echo server behind a proxy, and connect to it."""
     heard = bytearray()
 
@@ -24,7 +26,7 @@ async def behind_proxy():
             writer.write(data)
         writer.close()
 
-    async with answering(answer) as port, Proxy(("127.0.0.1", port)) as proxy:
+    async with answering(answer) as port, Proxy(("127.0.0.1", port), round_trip_s) as proxy:
         reader, writer = await asyncio.open_connection("127.0.0.1", proxy.port)
         writer.write(b"1")
         assert await reader.readexactly(1) == b"1"
@@ -68,6 +70,15 @@ async def test_delayed_bytes_arrive_late():
         assert heard == b"1"
         proxy.heal()
         assert await reader.readexactly(1) == b"2"
+
+
+async def test_a_distant_server_gets_the_last_bytes_of_a_closed_connection_late():
+    async with behind_proxy(0.05) as (_, heard, _, writer):
+        sent_s = time.monotonic()
+        writer.write(b"2")
+        writer.close()
+        await until(lambda: heard == b"12")
+        assert time.monotonic() - sent_s >= 0.05
 
 
 async def test_refused_until_it_heals():
