@@ -33,55 +33,8 @@ from peerupgrade.core.membership.health import Prober, Supervision
 from peerupgrade.core.membership.knowledge import Membership, NodeState
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.session import Session
-from peerupgrade.core.messages.broadcasts import (
-    FloorAcknowledged,
-    LockReleased,
-    MasterHeartbeat,
-    MemberChanged,
-    MemberExcluded,
-    MemberReplaced,
-    RecordChanged,
-    RollCalled,
-    StoreUnverified,
-    Subscribed,
-)
+from peerupgrade.core.messages import broadcasts, inputs
 from peerupgrade.core.messages.effects import Effect, PersistedState, Requester, Timer, WatchMembers
-from peerupgrade.core.messages.inputs import (
-    BroadcastReceived,
-    CallbacksChanged,
-    ChecksMeasured,
-    ContractedEarly,
-    ContractionWaits,
-    DetailsChanged,
-    DocumentsConverted,
-    Drained,
-    HooksDone,
-    HooksFailed,
-    Input,
-    InstalledChanged,
-    LockReplied,
-    MasterJobExited,
-    MasterJobsEnded,
-    MemberMessagesReceived,
-    PacketReceived,
-    Persisted,
-    PersistFailed,
-    Probed,
-    ProcessSeen,
-    ProgramChanged,
-    Resign,
-    SetAway,
-    Start,
-    StillRunning,
-    Stop,
-    StoreReplied,
-    Switched,
-    SwitchFailed,
-    TimerFired,
-    TurnStepEnded,
-    TurnStepWaits,
-    WatchPeers,
-)
 from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, Table, fitting_labels
 from peerupgrade.core.messages.replies import (
     Admitted,
@@ -184,7 +137,7 @@ class NodeCore:
             self.witness.roster = self.gossip.roster
             self.judgement.others = self._nodes_of_other_releases
 
-    def handle(self, now: float, event: Input) -> list[Effect]:
+    def handle(self, now: float, event: inputs.Input) -> list[Effect]:
         """Handle one event, such as a reply or a timer, and return the actions to carry out.
 
         The caller must carry them out in order. `now` is the node's clock in seconds, which never
@@ -202,7 +155,7 @@ class NodeCore:
         if self.witness.follow_gossip(now):
             effects += self.master.reachability_changed(now)
         durable = True
-        if isinstance(event, StoreReplied) and isinstance(event.reply, Claimed):
+        if isinstance(event, inputs.StoreReplied) and isinstance(event.reply, Claimed):
             durable = event.reply.durable
         effects += self._reconcile_mastership(now, durable)
         if self.membership.process.jobs:
@@ -290,8 +243,10 @@ class NodeCore:
         self.mastership.has_running_jobs = self.jobs.running is not None
         return effects + self.jobs.report(now, self.membership)
 
-    def _jobs_ended(self, now: float, event: MasterJobExited | MasterJobsEnded) -> list[Effect]:
-        if isinstance(event, MasterJobExited):
+    def _jobs_ended(
+        self, now: float, event: inputs.MasterJobExited | inputs.MasterJobsEnded
+    ) -> list[Effect]:
+        if isinstance(event, inputs.MasterJobExited):
             self.jobs.account.exited(now, event)
             return []
         self.mastership.has_running_jobs = False
@@ -313,45 +268,45 @@ class NodeCore:
         known = view.record.epoch if view is not None and view.record is not None else 0
         return known > epoch or (self.master.fenced and self.master.epoch == epoch)  # mutant: L1
 
-    def _dispatch(self, now: float, event: Input) -> list[Effect]:
+    def _dispatch(self, now: float, event: inputs.Input) -> list[Effect]:
         match event:
-            case StoreReplied():
+            case inputs.StoreReplied():
                 return self._store_replied(now, event)
-            case LockReplied(server, round_, reply):
+            case inputs.LockReplied(server, round_, reply):
                 return self.mastership.lock_replied(now, server, round_, reply)
-            case TimerFired():
+            case inputs.TimerFired():
                 return self._timer_fired(now, event)
-            case BroadcastReceived():
+            case inputs.BroadcastReceived():
                 return self._receive_broadcast(now, event)
-            case MemberMessagesReceived(messages):
+            case inputs.MemberMessagesReceived(messages):
                 return self.master.receive_members(now, messages) if self.master.epoch else []
-            case PacketReceived(packet):
+            case inputs.PacketReceived(packet):
                 return self._receive_packet(now, packet) if self.gossip is not None else []
-            case Persisted(memory):
+            case inputs.Persisted(memory):
                 return self.session.follower.saved(now, memory)
-            case PersistFailed(error):
+            case inputs.PersistFailed(error):
                 return self.session.follower.save_failed(now, error)
-            case Switched(attempt):
+            case inputs.Switched(attempt):
                 return self.session.follower.switched(now, attempt)
-            case Drained(attempt):
+            case inputs.Drained(attempt):
                 return self.session.follower.drained(now, attempt)
             case (
-                Start()
-                | InstalledChanged()
-                | DetailsChanged()
-                | CallbacksChanged()
-                | WatchPeers()
-                | MasterJobExited()
-                | MasterJobsEnded()
-                | SetAway()
-                | Resign()
-                | Stop()
+                inputs.Start()
+                | inputs.InstalledChanged()
+                | inputs.DetailsChanged()
+                | inputs.CallbacksChanged()
+                | inputs.WatchPeers()
+                | inputs.MasterJobExited()
+                | inputs.MasterJobsEnded()
+                | inputs.SetAway()
+                | inputs.Resign()
+                | inputs.Stop()
             ):
                 return self._command(now, event)
             case _:
                 return self._handle_result(now, event)
 
-    def _callbacks_changed(self, now: float, found: CallbacksChanged) -> list[Effect]:
+    def _callbacks_changed(self, now: float, found: inputs.CallbacksChanged) -> list[Effect]:
         effects: list[Effect] = []
         self.checks = self.judgement.checks = found.checks
         if found.probing is not None:
@@ -368,42 +323,42 @@ class NodeCore:
     def _handle_result(
         self,
         now: float,
-        event: SwitchFailed
-        | StillRunning
-        | ContractedEarly
-        | ContractionWaits
-        | HooksDone
-        | HooksFailed
-        | DocumentsConverted
-        | TurnStepEnded
-        | TurnStepWaits
-        | Probed
-        | ProgramChanged
-        | ProcessSeen
-        | ChecksMeasured,
+        event: inputs.SwitchFailed
+        | inputs.StillRunning
+        | inputs.ContractedEarly
+        | inputs.ContractionWaits
+        | inputs.HooksDone
+        | inputs.HooksFailed
+        | inputs.DocumentsConverted
+        | inputs.TurnStepEnded
+        | inputs.TurnStepWaits
+        | inputs.Probed
+        | inputs.ProgramChanged
+        | inputs.ProcessSeen
+        | inputs.ChecksMeasured,
     ) -> list[Effect]:
         match event:
-            case SwitchFailed(attempt, error):
+            case inputs.SwitchFailed(attempt, error):
                 return self.session.follower.switch_failed(now, attempt, error)
-            case StillRunning(attempt, operation):
+            case inputs.StillRunning(attempt, operation):
                 return self.session.follower.still_running(now, attempt, operation)
-            case ContractedEarly() | ContractionWaits():
+            case inputs.ContractedEarly() | inputs.ContractionWaits():
                 return self.session.follower.report_schema(now, event)
-            case HooksDone(job, epoch):
+            case inputs.HooksDone(job, epoch):
                 return self.master.hooks_done(now, job, epoch)
-            case HooksFailed(job, epoch, error):
+            case inputs.HooksFailed(job, epoch, error):
                 return self.master.hooks_failed(now, job, epoch, error)
-            case DocumentsConverted(call, done, took_s, latency):
+            case inputs.DocumentsConverted(call, done, took_s, latency):
                 return self.converter.converted(now, call, done, took_s, latency)
-            case TurnStepEnded(order, outcome, note):
+            case inputs.TurnStepEnded(order, outcome, note):
                 if order.progress.step is TurnStep.PREPARE:
                     return self.preparation.ended(now, order, outcome, note)
                 return self.node_upgrade.step_ended(now, order, outcome, note)
-            case TurnStepWaits(order, reason):
+            case inputs.TurnStepWaits(order, reason):
                 return self.node_upgrade.step_waits(order, reason)
-            case Probed() | ProgramChanged() | ProcessSeen():
+            case inputs.Probed() | inputs.ProgramChanged() | inputs.ProcessSeen():
                 return self.prober.handle(now, event)
-            case ChecksMeasured(call, samples):
+            case inputs.ChecksMeasured(call, samples):
                 return self.judgement.measured(now, call, samples)
             case _:
                 assert_never(event)
@@ -411,48 +366,48 @@ class NodeCore:
     def _command(
         self,
         now: float,
-        event: Start
-        | InstalledChanged
-        | DetailsChanged
-        | CallbacksChanged
-        | WatchPeers
-        | MasterJobExited
-        | MasterJobsEnded
-        | SetAway
-        | Resign
-        | Stop,
+        event: inputs.Start
+        | inputs.InstalledChanged
+        | inputs.DetailsChanged
+        | inputs.CallbacksChanged
+        | inputs.WatchPeers
+        | inputs.MasterJobExited
+        | inputs.MasterJobsEnded
+        | inputs.SetAway
+        | inputs.Resign
+        | inputs.Stop,
     ) -> list[Effect]:
         match event:
-            case Start():
+            case inputs.Start():
                 return self.session.start() + self.prober.reset()
-            case DetailsChanged():
+            case inputs.DetailsChanged():
                 if event.gossip and self.gossip is not None:
                     self.gossip.move(now, event.gossip, self.config.loopback)
                 return self.session.details_changed(now, event)
-            case CallbacksChanged():
+            case inputs.CallbacksChanged():
                 return self._callbacks_changed(now, event)
-            case InstalledChanged(installed, lowest):
+            case inputs.InstalledChanged(installed, lowest):
                 known = (self.membership.config.installed, self.membership.config.lowest)
                 probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i
                 return probes + self.session.installed_changed(now, event)
-            case MasterJobExited() | MasterJobsEnded():
+            case inputs.MasterJobExited() | inputs.MasterJobsEnded():
                 return self._jobs_ended(now, event)
-            case WatchPeers():
+            case inputs.WatchPeers():
                 return self._watch_peers()
-            case SetAway(away):
+            case inputs.SetAway(away):
                 if not away and self.membership.is_in_upgrade:
                     return []  # a node must not serve before its upgrade has ended (R26)
                 return self.session.set_away(now, away)
-            case Resign(successor):
+            case inputs.Resign(successor):
                 return self.mastership.hand_over(now, successor)
-            case Stop(leave, has_failed, is_expected_back):
+            case inputs.Stop(leave, has_failed, is_expected_back):
                 self.membership.registration.has_failed |= has_failed
                 self.membership.registration.is_expected_back = is_expected_back
                 return self.mastership.hand_over(now) + self.session.stop(now, leave)
             case _:
                 assert_never(event)
 
-    def _store_replied(self, now: float, event: StoreReplied) -> list[Effect]:
+    def _store_replied(self, now: float, event: inputs.StoreReplied) -> list[Effect]:
         match event.requester:
             case Requester.MEMBERSHIP:
                 return self._membership_replied(now, event)
@@ -474,7 +429,7 @@ class NodeCore:
             case _:
                 assert_never(event.requester)
 
-    def _timer_fired(self, now: float, fired: TimerFired) -> list[Effect]:
+    def _timer_fired(self, now: float, fired: inputs.TimerFired) -> list[Effect]:
         if not self.timers.is_current(fired):
             return []
         match fired.timer:
@@ -503,25 +458,25 @@ class NodeCore:
             return self.judgement.measure()
         return self.prober.timer_fired(now, timer)
 
-    def _receive_broadcast(self, now: float, event: BroadcastReceived) -> list[Effect]:
+    def _receive_broadcast(self, now: float, event: inputs.BroadcastReceived) -> list[Effect]:
         match event.broadcast:
-            case Subscribed():
+            case broadcasts.Subscribed():
                 if event.on_members_channel:
                     return self.master.members_subscribed(now) if self.master.epoch else []
                 return self.session.subscribed(now)
-            case RecordChanged(record):
+            case broadcasts.RecordChanged(record):
                 return self._receive_record(now, record, by_gossip=False)
-            case RollCalled():
+            case broadcasts.RollCalled():
                 return self.session.check_in(now)
-            case MemberChanged() | FloorAcknowledged():
-                return self._dispatch(now, MemberMessagesReceived((event.broadcast,)))
-            case MasterHeartbeat():
+            case broadcasts.MemberChanged() | broadcasts.FloorAcknowledged():
+                return self._dispatch(now, inputs.MemberMessagesReceived((event.broadcast,)))
+            case broadcasts.MasterHeartbeat():
                 return self._receive_heartbeat(now, event.broadcast)
-            case LockReleased(successor):
+            case broadcasts.LockReleased(successor):
                 return self.mastership.receive_release(now, successor)
-            case MemberExcluded() | MemberReplaced():
+            case broadcasts.MemberExcluded() | broadcasts.MemberReplaced():
                 return self._member_removed(now, event.broadcast)
-            case StoreUnverified():
+            case broadcasts.StoreUnverified():
                 effects = self.session.read_again(now)
                 if self.master.epoch:
                     effects += self.master.read_again(now)
@@ -541,18 +496,18 @@ class NodeCore:
         return effects
 
     def _member_removed(
-        self, now: float, broadcast: MemberExcluded | MemberReplaced
+        self, now: float, broadcast: broadcasts.MemberExcluded | broadcasts.MemberReplaced
     ) -> list[Effect]:
         """Handle the broadcast that a member was excluded, or replaced by a newer process."""
         node_id, incarnation = broadcast.id, broadcast.incarnation
-        if isinstance(broadcast, MemberReplaced):
+        if isinstance(broadcast, broadcasts.MemberReplaced):
             return self.session.receive_replacement(now, node_id, incarnation)
         effects = self.session.receive_exclusion(node_id, incarnation)
         if self.gossip is not None:
             effects += self.gossip.excluded(now, node_id, incarnation)
         return effects
 
-    def _receive_heartbeat(self, now: float, heartbeat: MasterHeartbeat) -> list[Effect]:
+    def _receive_heartbeat(self, now: float, heartbeat: broadcasts.MasterHeartbeat) -> list[Effect]:
         effects = self.mastership.receive_heartbeat(now, heartbeat)
         known = self.membership.view
         order = known.record.order if known is not None and known.record is not None else None
@@ -673,7 +628,7 @@ class NodeCore:
         effects += self.gossip.relay_record(now, packet)
         return effects + self._receive_record(now, record, by_gossip=True)
 
-    def _membership_replied(self, now: float, event: StoreReplied) -> list[Effect]:
+    def _membership_replied(self, now: float, event: inputs.StoreReplied) -> list[Effect]:
         effects = self.session.replied(now, event.call, event.reply, event.asked_s)
         is_confirmed = isinstance(event.reply, Admitted | Attached | Done)
         if self.gossip is not None and is_confirmed and self.membership.registered:
@@ -683,7 +638,7 @@ class NodeCore:
             effects += self.gossip.ask_peers(self.config.id)
         return effects
 
-    def _master_replied(self, now: float, event: StoreReplied) -> list[Effect]:
+    def _master_replied(self, now: float, event: inputs.StoreReplied) -> list[Effect]:
         effects = self.master.replied(now, event.call, event.reply)
         record = _decided_in(event.reply)
         if self.gossip is None or record is None or not self.membership.accepts_record(record):

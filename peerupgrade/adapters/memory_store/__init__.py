@@ -38,44 +38,9 @@ from peerupgrade.adapters.memory_store.moving import import_documents, remove
 from peerupgrade.adapters.memory_store.regression import attach
 from peerupgrade.adapters.memory_store.slots import return_slot, take_slot
 from peerupgrade.adapters.memory_store.state import LockState, StoreState, Transaction, snapshot
+from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, RollCalled
 from peerupgrade.core.messages.replies import Reply, SnapshotRead
-from peerupgrade.core.messages.requests import (
-    Admit,
-    Attach,
-    Audit,
-    Claim,
-    Commit,
-    Convert,
-    Exclude,
-    Fence,
-    Fetch,
-    FindSeeds,
-    Import,
-    Init,
-    Leave,
-    ReadCheckIns,
-    ReadMember,
-    ReadRecord,
-    ReadSnapshot,
-    ReleaseHold,
-    Remove,
-    Report,
-    Resolve,
-    ReturnSlot,
-    SaveHook,
-    Scan,
-    ServerRequest,
-    SetBake,
-    SetDowngrade,
-    SetFreezes,
-    SetHold,
-    SetRepartition,
-    SetRollout,
-    SkipMigration,
-    TakeSlot,
-    Write,
-)
 
 _PURGED_BY_READ = 1000  # expired documents of each collection
 
@@ -83,7 +48,7 @@ __all__ = ["LockState", "StoreState", "acknowledge", "execute", "execute_lock", 
 
 
 def execute(
-    state: StoreState, request: ServerRequest, now_ms: int, identity: str
+    state: StoreState, request: requests.ServerRequest, now_ms: int, identity: str
 ) -> tuple[Reply, list[Broadcast]]:
     """Carry out a request on `state` as one transaction; return the reply and the broadcasts.
 
@@ -95,7 +60,7 @@ def execute(
     return reply, tx.broadcasts
 
 
-def _read_all(tx: Transaction, request: ReadSnapshot) -> SnapshotRead:
+def _read_all(tx: Transaction, request: requests.ReadSnapshot) -> SnapshotRead:
     """Return a snapshot, after deleting some expired documents to correct its counts."""
     if request.calls_roll:
         tx.broadcasts.append(RollCalled())
@@ -104,39 +69,39 @@ def _read_all(tx: Transaction, request: ReadSnapshot) -> SnapshotRead:
     return SnapshotRead(snapshot(tx.state, tx.now_ms, tx.identity))
 
 
-_RULES: Mapping[type[ServerRequest], Callable[[Transaction, Any], Reply]] = {
-    ReadRecord: lambda tx, _: tx.view,
-    ReadSnapshot: _read_all,
-    ReadCheckIns: read_check_ins,
-    ReadMember: read_member,
-    FindSeeds: seeds,
-    Fence: fence,
-    Init: init,
-    Admit: admit,
-    Attach: attach,
-    Report: report,
-    Leave: leave,
-    Exclude: exclude,
-    SetHold: hold,
-    ReleaseHold: hold,
-    SetRollout: write_command,
-    SetDowngrade: write_command,
-    SetFreezes: write_command,
-    SetBake: write_command,
-    SetRepartition: write_command,
-    TakeSlot: take_slot,
-    ReturnSlot: return_slot,
-    Claim: claim,
-    Commit: commit,
-    SaveHook: save_hook,
-    SkipMigration: skip_migration,
-    Write: write,
-    Fetch: fetch,
-    Scan: scan,
-    Import: import_documents,
-    Remove: remove,
-    Convert: convert,
-    Audit: audit,
-    Resolve: resolve,
+_RULES: Mapping[type[requests.ServerRequest], Callable[[Transaction, Any], Reply]] = {
+    requests.ReadRecord: lambda tx, _: tx.view,
+    requests.ReadSnapshot: _read_all,
+    requests.ReadCheckIns: read_check_ins,
+    requests.ReadMember: read_member,
+    requests.FindSeeds: seeds,
+    requests.Fence: fence,
+    requests.Init: init,
+    requests.Admit: admit,
+    requests.Attach: attach,
+    requests.Report: report,
+    requests.Leave: leave,
+    requests.Exclude: exclude,
+    requests.SetHold: hold,
+    requests.ReleaseHold: hold,
+    requests.SetRollout: write_command,
+    requests.SetDowngrade: write_command,
+    requests.SetFreezes: write_command,
+    requests.SetBake: write_command,
+    requests.SetRepartition: write_command,
+    requests.TakeSlot: take_slot,
+    requests.ReturnSlot: return_slot,
+    requests.Claim: claim,
+    requests.Commit: commit,
+    requests.SaveHook: save_hook,
+    requests.SkipMigration: skip_migration,
+    requests.Write: write,
+    requests.Fetch: fetch,
+    requests.Scan: scan,
+    requests.Import: import_documents,
+    requests.Remove: remove,
+    requests.Convert: convert,
+    requests.Audit: audit,
+    requests.Resolve: resolve,
 }
-assert _RULES.keys() == set(get_args(ServerRequest)), "each request has a rule"
+assert _RULES.keys() == set(get_args(requests.ServerRequest)), "each request has a rule"

@@ -22,40 +22,12 @@ from peerupgrade.adapters.refusal_log import RefusalLog
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.base.telemetry.tracing import span
 from peerupgrade.core.explain.rollout_timeline import StepTimes
+from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
     MasterHeartbeat,
     MemberChanged,
     MemberMessage,
-)
-from peerupgrade.core.messages.effects import (
-    CallLock,
-    CallStore,
-    Effect,
-    Emit,
-    Operate,
-    Persist,
-    PersistedState,
-    RunMasterJobs,
-    SendPacket,
-    SendToMaster,
-    SetTimer,
-    StopMasterJobs,
-    Stopped,
-    Timer,
-    WatchMembers,
-)
-from peerupgrade.core.messages.inputs import (
-    BroadcastReceived,
-    Input,
-    LockReplied,
-    MemberMessagesReceived,
-    PacketReceived,
-    Persisted,
-    PersistFailed,
-    Start,
-    StoreReplied,
-    TimerFired,
 )
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.packets import Packet
@@ -128,7 +100,7 @@ class Driver:
         ports: Ports,
         application: Application,
         guards: Guards,
-        on_input: Callable[[Sequence[Emit]], None],
+        on_input: Callable[[Sequence[effects.Emit]], None],
         *,
         stop_timeout_s: float = 0.0,
     ) -> None:
@@ -146,12 +118,12 @@ class Driver:
         self._on_input = on_input
         self.on_tick: Callable[[], None] = lambda: None
         self._next_tick_s = -inf
-        self._timers: dict[Timer, asyncio.TimerHandle] = {}
+        self._timers: dict[effects.Timer, asyncio.TimerHandle] = {}
         self._lock_calls: set[asyncio.Task[None]] = set()
         self._members_subscription: Kept | None = None
         self._member_messages: list[MemberMessage] = []  # received in this loop iteration
         self._last_save: asyncio.Future[None] | None = None
-        self._emitted: list[Emit] = []
+        self._emitted: list[effects.Emit] = []
         self._performers = self._make_performers()
         self._loop = asyncio.get_running_loop()
         self.stopped = asyncio.Event()
@@ -162,7 +134,7 @@ class Driver:
 
     def start(self) -> None:
         """Start the node; the event loop must be running."""
-        self.feed(Start())
+        self.feed(inputs.Start())
         self._subscribe(members=False)
 
     async def wait_stopped(self) -> None:
@@ -185,7 +157,7 @@ class Driver:
             await self._last_save  # the file must not be closed during a write
         self._ports.writer.close()
 
-    def feed(self, event: Input) -> None:
+    def feed(self, event: inputs.Input) -> None:
         """Give the node's decision logic one input, and perform the actions that it asks for.
 
         A call from another thread only schedules that in the node's event loop.
@@ -207,7 +179,7 @@ class Driver:
 
     def receive_packet(self, packet: Packet, _source: str) -> None:
         """Give the node's decision logic a gossip packet."""
-        self.feed(PacketReceived(packet))
+        self.feed(inputs.PacketReceived(packet))
 
     def _fail(self, error: BaseException) -> None:
         """Stop the node because of an error."""
@@ -232,41 +204,41 @@ class Driver:
 
     # --- effects ----------------------------------------------------------------------------------
 
-    def _make_performers(self) -> Mapping[type[Effect], Callable[[Any], object]]:
+    def _make_performers(self) -> Mapping[type[effects.Effect], Callable[[Any], object]]:
         """Map each type of action that the node's decision logic can ask for to its handler.
 
         Actions that run the application's callbacks are not included.
         """
         return {
-            CallStore: self._begin_store_call,
-            CallLock: self._begin_lock_call,
-            SetTimer: self._set_timer,
-            Persist: self._persist,
-            WatchMembers: self._watch_members,
-            RunMasterJobs: self._jobs.run,
-            StopMasterJobs: lambda _: self._jobs.stop(),
-            SendPacket: self._send_packet,
-            SendToMaster: lambda effect: self._ports.store.send_to_master(effect.message),
-            Operate: lambda effect: self._emitted.append(_operating_event(effect)),
-            Emit: self._emitted.append,
-            Stopped: lambda _: self.stopped.set(),
+            effects.CallStore: self._begin_store_call,
+            effects.CallLock: self._begin_lock_call,
+            effects.SetTimer: self._set_timer,
+            effects.Persist: self._persist,
+            effects.WatchMembers: self._watch_members,
+            effects.RunMasterJobs: self._jobs.run,
+            effects.StopMasterJobs: lambda _: self._jobs.stop(),
+            effects.SendPacket: self._send_packet,
+            effects.SendToMaster: lambda effect: self._ports.store.send_to_master(effect.message),
+            effects.Operate: lambda effect: self._emitted.append(_operating_event(effect)),
+            effects.Emit: self._emitted.append,
+            effects.Stopped: lambda _: self.stopped.set(),
         }
 
-    def _send_packet(self, effect: SendPacket) -> None:
+    def _send_packet(self, effect: effects.SendPacket) -> None:
         assert self._ports.transport is not None, "only a node with a transport gossips"
         self._ports.transport.send(effect.to, effect.packet)
 
-    def _begin_store_call(self, call: CallStore) -> None:
-        lost = StoreReplied(call.requester, call.call, _CANCELLED, self._ports.clock.now_s())
+    def _begin_store_call(self, call: effects.CallStore) -> None:
+        lost = inputs.StoreReplied(call.requester, call.call, _CANCELLED, self._ports.clock.now_s())
         self.tasks.spawn(self._call_store(call), partial(self.feed, lost))
 
-    def _begin_lock_call(self, call: CallLock) -> None:
-        lost = LockReplied(call.server, call.round, _UNANSWERED)
+    def _begin_lock_call(self, call: effects.CallLock) -> None:
+        lost = inputs.LockReplied(call.server, call.round, _UNANSWERED)
         task = self.tasks.spawn(self._call_lock(call), partial(self.feed, lost))
         self._lock_calls.add(task)
         task.add_done_callback(self._lock_calls.discard)
 
-    async def _call_store(self, call: CallStore) -> None:
+    async def _call_store(self, call: effects.CallStore) -> None:
         asked_s, kind = self._ports.clock.now_s(), type(call.request).__name__
         try:
             with span(f"store {kind}"):
@@ -280,7 +252,7 @@ class Driver:
                 self.store_refusal = reply
         self._measured.store[kind].add(self._ports.clock.now_s() - asked_s)
         self._note_refusal(call.request, reply)
-        self.feed(StoreReplied(call.requester, call.call, reply, asked_s))
+        self.feed(inputs.StoreReplied(call.requester, call.call, reply, asked_s))
 
     def _note_refusal(self, request: Request, reply: Reply) -> None:
         """Remember and log that the store refuses writes.
@@ -297,7 +269,7 @@ class Driver:
         if not isinstance(request, ControlRead):
             self.store_refusal = None
 
-    async def _call_lock(self, call: CallLock) -> None:
+    async def _call_lock(self, call: effects.CallLock) -> None:
         asked_s = self._ports.clock.now_s()
         try:
             reply = await self._ports.locks[call.server].call(call.request)
@@ -305,24 +277,24 @@ class Driver:
             log.warning("Lock server %d cannot vote for a master: %s", call.server, error)
             reply = _UNANSWERED
         self._measured.lock[str(call.server)].add(self._ports.clock.now_s() - asked_s)
-        self.feed(LockReplied(call.server, call.round, reply))
+        self.feed(inputs.LockReplied(call.server, call.round, reply))
 
-    def _set_timer(self, effect: SetTimer) -> None:
+    def _set_timer(self, effect: effects.SetTimer) -> None:
         old = self._timers.pop(effect.timer, None)
         if old is not None:
             old.cancel()
         delay_s = max(0.0, effect.at_s - self._ports.clock.now_s())
-        fired = TimerFired(effect.timer, effect.token)
+        fired = inputs.TimerFired(effect.timer, effect.token)
         self._timers[effect.timer] = self._loop.call_later(delay_s, self._tick, fired)
 
-    def _tick(self, event: Input) -> None:
+    def _tick(self, event: inputs.Input) -> None:
         self.feed(event)
         now_s = self._ports.clock.now_s()
         if now_s >= self._next_tick_s and not self.stopped.is_set():
             self._next_tick_s = now_s + _TICK_S
             self.on_tick()
 
-    def _persist(self, effect: Persist) -> None:
+    def _persist(self, effect: effects.Persist) -> None:
         state = effect.state
         self._last_save = save = self._loop.create_future()
         self._ports.writer.submit(
@@ -332,7 +304,7 @@ class Driver:
 
     def _persisted(
         self,
-        state: PersistedState,
+        state: effects.PersistedState,
         save: asyncio.Future[None],
         began_s: float,
         error: Exception | None,
@@ -341,13 +313,13 @@ class Driver:
         self._measured.persist.add(self._ports.clock.now_s() - began_s)
         match error:
             case None:
-                self.feed(Persisted(state))
+                self.feed(inputs.Persisted(state))
             case OSError():
-                self.feed(PersistFailed(error.strerror or str(error)))
+                self.feed(inputs.PersistFailed(error.strerror or str(error)))
             case _:
                 self._fail_between_inputs(error)
 
-    def _watch_members(self, effect: WatchMembers) -> None:
+    def _watch_members(self, effect: effects.WatchMembers) -> None:
         if self._members_subscription is not None:
             self._members_subscription.cancel()
             self._members_subscription = None
@@ -365,7 +337,7 @@ class Driver:
             if self._member_messages:
                 self._feed_member_messages()
             feed = self._tick if isinstance(message, MasterHeartbeat) else self.feed
-            feed(BroadcastReceived(message, members))
+            feed(inputs.BroadcastReceived(message, members))
 
         return self.tasks.keep(partial(self._ports.bus.listen, receive, members=members))
 
@@ -386,12 +358,12 @@ class Driver:
     def _feed_member_messages(self) -> None:
         messages, self._member_messages = self._member_messages, []
         if messages:
-            self.feed(MemberMessagesReceived(tuple(messages)))
+            self.feed(inputs.MemberMessagesReceived(tuple(messages)))
 
 
-def _operating_event(effect: Operate) -> Emit:
+def _operating_event(effect: effects.Operate) -> effects.Emit:
     if effect.version is None:
         sentence = f"This node has stopped serving ({effect.reason})."
-        return Emit(EventName.SUSPENDED, effect.reason, sentence)
+        return effects.Emit(EventName.SUSPENDED, effect.reason, sentence)
     at = f"at {effect.version}"
-    return Emit(EventName.OPERATES, at, f"This node operates {at}.")
+    return effects.Emit(EventName.OPERATES, at, f"This node operates {at}.")
