@@ -31,6 +31,7 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.peers.peer import Peer
+from peerupgrade.core.raising.startup import Sign
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.internals import Internals
@@ -178,7 +179,7 @@ class Node(OldNode):
         when it has kept asking gates for 20 seconds at the new version. If it seems to wait for
         that version in another way, the version rises after 20 seconds, while migrations wait.
         """
-        self._declared.startup.succeed()
+        self._declared.startup.see(Sign.REPORTED)
         self._process.startup_changed()
 
     async def announce_shutdown(self) -> None:
@@ -450,7 +451,7 @@ class Node(OldNode):
             return record.data is not None and record.data >= wanted
 
         await self._wait_record(
-            wanted, is_migrated, f"all data is migrated to {wanted}", timeout_s, for_data=True
+            wanted, is_migrated, f"all data is migrated to {wanted}", timeout_s, Sign.WAITS_FOR_DATA
         )
 
     async def _wait_record(
@@ -459,8 +460,7 @@ class Node(OldNode):
         reached: Callable[[ClusterRecord], bool],
         goal: str,
         timeout_s: float | None,
-        *,
-        for_data: bool = False,
+        sign: Sign = Sign.WAITS_FOR_VERSION,
     ) -> None:
         if not self._declared.mode.must_wait(self._process, wanted):
             return
@@ -468,7 +468,7 @@ class Node(OldNode):
         record, startup = connected.core.membership.record, self._declared.startup
         is_in_startup, must_wait = startup.is_pending, record is None or not reached(record)
         if is_in_startup and must_wait:
-            startup.wait_began(for_data=for_data)
+            startup.see(sign)
             self._process.startup_changed()
         try:
             async with startup.stoppable(

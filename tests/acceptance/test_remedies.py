@@ -18,10 +18,10 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.redis.keys import Keys, partition_names
 from peerupgrade.core.explain import rollout_blockers
 from peerupgrade.core.messages.inputs import ContractedEarly, ContractionWaits
-from peerupgrade.core.model.member import StartupNeed
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.raising.repartition import ChangePartitions
+from peerupgrade.core.raising.startup import Sign
 from peerupgrade.core.reasons import every_code
 from peerupgrade.runtime.node import internals_of
 from tests.acceptance.walk import WALKED, walks
@@ -544,7 +544,7 @@ async def test_still_starting(walk):
     await walk.form("a")
     node = walk.nodes["a"]
     node.expect_startup()
-    node._declared.startup.need = StartupNeed.HOOKS  # as after 20 seconds
+    node._declared.startup.see(Sign.SLOW_BESIDE_HOOK)  # as after 20 seconds
     node.installed_changed("2.0")
     await walk.blocked("still_starting", "a", "wait_settled")
     await node.wait_settled("2.0", timeout_s=60)

@@ -8,7 +8,7 @@ import pytest
 import peerupgrade
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.raising.schema_bake import announcement
-from peerupgrade.runtime.life.application_startup import is_upgrade_due
+from peerupgrade.core.raising.startup import is_upgrade_due
 from peerupgrade.runtime.node import internals_of
 from tests.core.builders import member, record, snapshot
 

@@ -26,11 +26,10 @@ from peerupgrade.core.model.member import ProcessReport, StartupNeed
 from peerupgrade.core.model.notes import WARM_UP_NOTE
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.model.snapshot import FormedSnapshot, is_formed
-from peerupgrade.core.raising.blockers import has_raise_ahead
+from peerupgrade.core.raising.startup import SETTLING_S, SLOW_S, Phase
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
-from peerupgrade.runtime.life.application_startup import SLOW_S, is_upgrade_due, possible_need
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 
@@ -77,12 +76,11 @@ class ProcessWatch:
             with suppress(RuntimeError):  # the loop has just ended
                 self._connected.loop.call_soon_threadsafe(self.update)
             return
-        if startup.is_pending and self._connected.ports.clock.now_s() >= startup.ends_at_s:
-            startup.end()
+        startup.tick(self._connected.ports.clock.now_s())
         self._is_ending &= not startup.is_pending
         if (report := self._report()) != self._membership.process:
             driver.feed(ProcessSeen(report))
-        program = _STARTING if self._is_starting else _STARTED
+        program = _STARTING if startup.phase is Phase.HOLDS_ALL else _STARTED
         if self._declared.answers.is_warming_up:  # mutant: warm-up
             program = _WARMING_UP
         if program != self._program:
@@ -95,10 +93,6 @@ class ProcessWatch:
             self._explains_wait = True
             driver.tasks.keep(self._explain_wait)
 
-    @property
-    def _is_starting(self) -> bool:
-        return self._startup.holds_back and self._startup.need is None
-
     def _expects_clients(self) -> bool:
         """Return False if the program starts or is drained, or has been since the last call."""
         progress, last_turn = self._membership.disk.newest.turn_progress, self._turn
@@ -108,13 +102,12 @@ class ProcessWatch:
         is_drained = progress is not None and progress.state is not TurnState.ENDED
         if is_drained or self._turn != last_turn:  # mutant: drained probe
             return False
-        return had_operated and not self._is_starting
+        return had_operated and self._startup.phase is not Phase.HOLDS_ALL
 
     def _report(self) -> ProcessReport:
-        need = self._startup.need if self._startup.holds_back else None
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
         if self._membership.config.observes:  # or an older master would judge the release by it
-            return replace(told, may_vanish=True, startup_need=need)
+            return replace(told, may_vanish=True, startup_need=self._startup.need)
         self._declared.answers.follow(
             now_s,
             expects_clients=self._expects_clients(),
@@ -130,7 +123,7 @@ class ProcessWatch:
             failed=failed,
             answered=answered,
             may_vanish=self._is_ending or servers.is_pool_child(),
-            startup_need=need,
+            startup_need=self._startup.need,
             has_just_failed=self._declared.answers.has_just_failed(now_s),
             is_closed=self._startup.is_closed,
             jobs=tuple(sorted(self._declared.application.master_jobs)),
@@ -142,38 +135,32 @@ class ProcessWatch:
     async def _time_startup(self) -> None:
         startup, membership = self._startup, self._membership
         await self._connected.waiters.until(lambda: membership.operating is not None)
-        await asyncio.sleep(SLOW_S / 2)
-        startup.has_asked = False  # many startups ask once, and do not wait for another answer
-        await asyncio.sleep(SLOW_S / 2)
+        await asyncio.sleep(SETTLING_S)
+        startup.has_asked = False
+        await asyncio.sleep(SLOW_S - SETTLING_S)
         now_s, has_warned = self._connected.ports.clock.now_s, False
-        risen_s = now_s()  # since when only the migrations of the new version are left
         while startup.holds_back:
             snapshot = await self._snapshot()
             if not startup.holds_back:
                 break
-            startup.keeps_working |= startup.has_asked and not startup.is_integrated
-            if snapshot is None or not is_upgrade_due(snapshot) or has_raise_ahead(snapshot):
-                risen_s = now_s()
-            elif now_s() < risen_s + SLOW_S / 2:
-                startup.has_asked = False
-            is_working = startup.has_asked and not startup.is_integrated
-            if is_working and now_s() >= risen_s + SLOW_S:
+            need, listens = startup.need, self._declared.application.switches.tell_program
+            startup.judge_slow(now_s(), snapshot, listens=listens)
+            if not startup.holds_back:
                 _log.warning(
                     "%s: The application has not reported the end of its startup, but keeps"
                     " working at the new version. The upgrade now goes on without that report.",
                     membership.config.id,
                 )
-                startup.end()
                 self.update()
                 break
-            need, record = self._need(snapshot), membership.record
+            record = membership.record
             is_upgrading = record and record.data and record.data < membership.config.installed
             if need != startup.need or (is_upgrading and not has_warned):
-                startup.need, has_warned = need, True
+                has_warned = True
                 _log.warning(
                     "%s: The application has been starting for over %.0f s. %s. Migrations wait for"
                     " node.startup_done(); a startup that needs them must call node.wait_migrated.",
-                    *(membership.config.id, SLOW_S, _LETS_GO[need]),
+                    *(membership.config.id, SLOW_S, _LETS_GO[startup.need]),
                 )
                 self.update()
             await asyncio.sleep(_SLOW_LOOK_S)
@@ -201,13 +188,6 @@ class ProcessWatch:
             if isinstance(reply, SnapshotRead) and is_formed(snapshot := reply.snapshot):
                 return snapshot
         return None
-
-    def _need(self, snapshot: FormedSnapshot | None) -> StartupNeed | None:
-        startup = self._startup
-        if snapshot is None or startup.need is StartupNeed.RAISE:
-            return startup.need
-        watches = startup.has_asked or self._declared.application.switches.tell_program
-        return possible_need(snapshot, watches_version=watches) or startup.need
 
     # --- the end ----------------------------------------------------------------------------------
 
