@@ -12,6 +12,7 @@ import socket
 from dataclasses import dataclass
 
 from peerupgrade.adapters.posix import keep_from_forks
+from peerupgrade.adapters.threads import in_thread, unpatched
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import is_wildcard, split_address
 
@@ -68,9 +69,13 @@ async def open_listener(listen: str) -> Listener:
 
 
 async def _bind(host: str, port: int) -> list[socket.socket]:
-    """Listen at every IP address of a name that this machine has; it may lack ::1, for example."""
-    addresses = await asyncio.get_running_loop().getaddrinfo(
-        host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    """Listen at every IP address of a host name, skipping those that this machine lacks.
+
+    For example, `localhost` may resolve to ::1 on a machine without IPv6.
+    """
+    resolve = unpatched("socket", "getaddrinfo")  # asyncio's pool would keep its thread
+    addresses = await in_thread(
+        resolve, host or None, port, 0, socket.SOCK_STREAM, 0, socket.AI_PASSIVE
     )
     sockets: list[socket.socket] = []
     errors: list[OSError] = []

@@ -21,33 +21,15 @@ from typing import Any, cast
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
 
-from peerupgrade.adapters.stop_signals import ToldToStopError, until_stop_signal
 from peerupgrade.errors import SuspendedError
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR, Answers
+from peerupgrade.tricks.aiohttp_cleanup import Cleanup
+from peerupgrade.tricks.stop_signals import ToldToStopError, until_stop_signal
 
 NODE = web.AppKey("peerupgrade", Node)
 _POLL_S = 0.01
-
-
-class _Cleanup:
-    """Work that follows all handlers of an application's `on_cleanup`, even if one of them fails.
-
-    No handler can be sure to be the last, because applications add more of them in their startup.
-    So the method that sends the signal is extended.
-    """
-
-    def __init__(self, app: web.Application) -> None:
-        self.last, self.is_sent = AsyncExitStack(), False
-        kind = type(app.on_cleanup)
-
-        async def send(*args: Any) -> None:
-            self.is_sent = True
-            async with self.last:
-                await kind.send(*args)
-
-        app.on_cleanup.__class__ = type(kind.__name__, (kind,), {"__slots__": (), "send": send})
 
 
 def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()) -> None:
@@ -68,7 +50,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
             always work. Give them without the prefix of an outer application.
     """
     internals = internals_of(node)
-    cleanup = _Cleanup(app)
+    cleanup = Cleanup(app)
     prefixes: list[str] = []  # known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:

@@ -31,7 +31,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
-from functools import cache, partial, wraps
+from functools import cache, partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
@@ -49,6 +49,7 @@ from peerupgrade.integrations.sql.labels import (
     wrong_label,
 )
 from peerupgrade.integrations.sql.ledger import DUE, OWN_TABLES, Ledger, Note, clusters
+from peerupgrade.tricks.alembic_hooks import wrap_run_migrations, wrap_with_first_directory
 
 if TYPE_CHECKING:  # this module is loaded while Alembic is
     from alembic.operations.ops import UpgradeOps
@@ -89,50 +90,21 @@ def setup(plugin: Plugin | None = None) -> None:
     argument. A second call changes nothing.
     """
     if plugin is None:
-        _wrap_run_migrations()
+        wrap_run_migrations(_run_command)
         return
     try:
-        _wrap_with_first_directory()
+        wrap_with_first_directory(_run_command)
     except Exception as error:  # noqa: BLE001 - or no project could import Alembic
         log.info("The plugin of peerupgrade is not active (%r): call its setup() in env.py", error)
 
 
-@cache
-def _wrap_with_first_directory() -> None:
-    """Arrange for Alembic's migration runner to be patched once a project's scripts are opened.
-
-    The patch cannot be applied at once, because Alembic loads its plugins before it has defined the
-    class to be patched, `MigrationContext`.
-    """
-    from alembic.script import ScriptDirectory
-
-    create = ScriptDirectory.__init__
-
-    @wraps(create)
-    def created(scripts: ScriptDirectory, /, *args: Any, **options: Any) -> None:
-        with suppress(ImportError, AttributeError):
-            _wrap_run_migrations()
-        create(scripts, *args, **options)
-
-    ScriptDirectory.__init__ = created  # type: ignore[assignment, method-assign]
-
-
-@cache
-def _wrap_run_migrations() -> None:
-    from alembic.runtime.migration import MigrationContext
-
-    run_migrations = MigrationContext.run_migrations
-
-    @wraps(run_migrations)
-    def run(context: MigrationContext, /, *args: Any, **options: Any) -> Any:
-        with ExitStack() as stack:
-            command = _prepare_command(context, stack)
-            result = command.run(partial(run_migrations, context, *args, **options))
-            for finish in command.afterwards:
-                finish()
-            return result
-
-    MigrationContext.run_migrations = run  # type: ignore[assignment, method-assign]
+def _run_command(context: MigrationContext, run_migrations: Callable[[], Any]) -> Any:
+    with ExitStack() as stack:
+        command = _prepare_command(context, stack)
+        result = command.run(run_migrations)
+        for finish in command.afterwards:
+            finish()
+        return result
 
 
 @dataclass(slots=True)

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable, Container, MutableMapping
 from contextlib import AsyncExitStack, nullcontext, suppress
 from typing import Any, TypeAlias
 
-from peerupgrade.adapters.stop_signals import noticing_stop_signals
 from peerupgrade.errors import PeerUpgradeError, SuspendedError
 from peerupgrade.runtime.life.reachable import running_reachable
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
+from peerupgrade.tricks.stop_signals import noticing_stop_signals
 
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]

@@ -3,23 +3,18 @@
 broker = RedisStreamBroker(url).with_middlewares(NodeMiddleware(node, Backlog(node)))
 
 Theory of operation: taskiq passes each message that it sends to `pre_send`, retries and jobs of a
-schedule included. These two kinds already have a version label, and keep it. But taskiq calls no
-middleware when a schedule is created or deleted, and a broker has no reference to the objects that
-do so. So when a broker gets the middleware, and not before, hooks are added to `AsyncKicker`,
-`CreatedSchedule` and `TaskiqScheduler`. For any other broker they only call the original method.
+schedule included. These two kinds already have a version label, and keep it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import functools
-import inspect
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
-from copy import copy
-from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeAlias
+from datetime import datetime
+from typing import Any, TypeAlias
 from weakref import WeakKeyDictionary
 
 from redis.asyncio import Redis
@@ -46,9 +41,7 @@ from peerupgrade.integrations.redis_queues import waiting_in_list, waiting_in_st
 from peerupgrade.integrations.tested_versions import parameters, require
 from peerupgrade.runtime.life.reachable import start_reachable
 from peerupgrade.runtime.node import Node
-
-if TYPE_CHECKING:
-    from taskiq.kicker import AsyncKicker
+from peerupgrade.tricks.taskiq_hooks import add_schedule_hooks, on_failed_send, seconds_until
 
 log = logging.getLogger("peerupgrade")
 
@@ -92,24 +85,20 @@ class NodeMiddleware(TaskiqMiddleware):
             ConfigError: taskiq or taskiq-redis has changed something that the middleware uses.
         """
         _require_known_taskiq()
-        _add_schedule_hooks()
+        add_schedule_hooks(NodeMiddleware)
         super().set_broker(broker)
-        backlog, send = self._backlog, broker.kick
+        backlog = self._backlog
         if backlog is None:
             return
         if _has_redis_queues(broker):
             _require_known_queues(broker)
             backlog.watch(functools.partial(_read_redis_queues, broker))
 
-        async def kick(message: BrokerMessage) -> None:
-            try:
-                await send(message)
-            except Exception:
-                if _SCHEDULED not in message.labels:  # the scheduler sends it again
-                    await backlog.remove(message.labels)
-                raise
+        async def forget(message: BrokerMessage) -> None:
+            if _SCHEDULED not in message.labels:  # the scheduler sends it again
+                await backlog.remove(message.labels)
 
-        broker.kick = kick  # type: ignore[method-assign]
+        on_failed_send(broker, forget)
 
     async def startup(self) -> None:
         """Start the node of a worker or scheduler."""
@@ -168,7 +157,7 @@ class NodeMiddleware(TaskiqMiddleware):
                     await self._backlog.add_schedule(task, version)
                 yield {VERSION: version}
             return
-        added = await self._labels(labels, _due_in_s(at))
+        added = await self._labels(labels, seconds_until(at))
         try:
             yield added
         except BaseException:
@@ -220,11 +209,6 @@ class NodeMiddleware(TaskiqMiddleware):
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
             headers.clear()  # the job waits in the queue again, so it stays in the backlog
         await stack.aclose()
-
-
-def _due_in_s(at: datetime) -> float:
-    due = at if at.tzinfo is not None else at.replace(tzinfo=UTC)  # as taskiq reads it
-    return (due - datetime.now(UTC)).total_seconds()
 
 
 def _has_redis_queues(broker: AsyncBroker) -> bool:
@@ -281,29 +265,6 @@ def _redis_client(broker: Any) -> Any:
     return nullcontext(broker.redis)
 
 
-def _middleware_of(broker: AsyncBroker) -> NodeMiddleware | None:
-    return next((added for added in broker.middlewares if isinstance(added, NodeMiddleware)), None)
-
-
-def _labelled(schedule: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
-    """Wrap a scheduling method of taskiq's `AsyncKicker`, so that it labels jobs with a version."""
-
-    @functools.wraps(schedule)
-    async def run(kicker: AsyncKicker[Any, Any], /, *args: Any, **kw: Any) -> Any:
-        middleware = _middleware_of(kicker.broker)
-        if middleware is None:
-            return await schedule(kicker, *args, **kw)
-        at = inspect.signature(schedule).bind(kicker, *args, **kw).arguments.get("time")
-        async with middleware.scheduling(kicker.task_name, kicker.labels, at) as labels:
-            labelled = copy(kicker)  # its other jobs must not get these labels
-            labelled.labels = {**kicker.labels, **labels}
-            created = await schedule(labelled, *args, **kw)
-        created.kicker = kicker
-        return created
-
-    return run
-
-
 def _require_known_taskiq() -> None:
     kicker = "taskiq.kicker:AsyncKicker"
     created = "taskiq.scheduler.created_schedule:CreatedSchedule"
@@ -319,30 +280,3 @@ def _require_known_taskiq() -> None:
             "TaskiqScheduler.startup": lambda: TaskiqScheduler.startup,
         },
     )
-
-
-@functools.cache  # once for all brokers
-def _add_schedule_hooks() -> None:
-    from taskiq.kicker import AsyncKicker
-    from taskiq.scheduler.created_schedule import CreatedSchedule
-
-    unschedule, start = CreatedSchedule.unschedule, TaskiqScheduler.startup
-
-    @functools.wraps(unschedule)
-    async def unschedule_and_forget(self: CreatedSchedule[Any], /, *args: Any, **kw: Any) -> None:
-        await unschedule(self, *args, **kw)
-        middleware = _middleware_of(self.kicker.broker)
-        if middleware and (due := self.task.time) and _due_in_s(due) > 0:  # or it may be sent
-            await middleware.unschedule(self.task.labels)
-
-    @functools.wraps(start)
-    async def start_with_sources(self: TaskiqScheduler, /, *args: Any, **kw: Any) -> None:
-        if middleware := _middleware_of(self.broker):
-            middleware.sources = self.sources
-        await start(self, *args, **kw)
-
-    CreatedSchedule.unschedule = unschedule_and_forget  # type: ignore[assignment, method-assign]
-    TaskiqScheduler.startup = start_with_sources  # type: ignore[assignment, method-assign]
-    for name in ("schedule_by_time", "schedule_by_cron", "schedule_by_interval"):
-        if hasattr(AsyncKicker, name):  # taskiq 0.11 has no intervals
-            setattr(AsyncKicker, name, _labelled(getattr(AsyncKicker, name)))

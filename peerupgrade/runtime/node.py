@@ -16,8 +16,6 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from peerupgrade.adapters.compat.node import OldNode, old_arguments
-from peerupgrade.adapters.exit_status import is_failure
-from peerupgrade.adapters.stop_signals import ToldToStopError
 from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.notifications import USUAL_EVENTS
@@ -46,7 +44,6 @@ from peerupgrade.runtime.operators.receivers import Notifying, OnNotification
 from peerupgrade.runtime.program.calling import check_callback
 from peerupgrade.runtime.program.health_checks import HealthCheck
 from peerupgrade.runtime.program.hook_callbacks import Register
-from peerupgrade.runtime.program.install_endings import note_own_end
 from peerupgrade.runtime.program.master_jobs import MasterJob
 from peerupgrade.runtime.program.peers import PeerUpdate
 from peerupgrade.runtime.program.switches import OnActing
@@ -54,6 +51,9 @@ from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
 from peerupgrade.runtime.program.upgrade_checks import Measure
 from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings, check_name
+from peerupgrade.tricks.exit_status import is_failure
+from peerupgrade.tricks.own_end import note_own_end
+from peerupgrade.tricks.stop_signals import ToldToStopError
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations

@@ -58,7 +58,7 @@ def terminate_child():
     assert child.exitcode == -15
 
 def report_after_goodbye():
-    from peerupgrade.adapters.termination import before_termination
+    from peerupgrade.tricks.termination import before_termination
     never = concurrent.futures.Future()
     before_termination(lambda: time.sleep(0.5) or node.expect_startup() or never)
 

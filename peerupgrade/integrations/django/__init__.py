@@ -17,13 +17,13 @@ from typing import Any, Self
 from asgiref.sync import iscoroutinefunction
 from django.http import HttpRequest, HttpResponse
 
-from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.errors import SuspendedError
 from peerupgrade.integrations.django.connections import in_database_thread
 from peerupgrade.integrations.django.post_deploy import PostDeploy
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.answers import SERVER_ERROR
 from peerupgrade.runtime.program.gate_state import NOT_STARTED
+from peerupgrade.tricks.exit_status import is_failure
 
 
 def node_middleware(node: Node, *, unguarded: Container[str] = ()) -> Callable[[Any], Any]:

@@ -14,7 +14,8 @@ import re
 import sys
 from itertools import pairwise
 from pathlib import Path
-from traceback import walk_stack
+
+from peerupgrade.tricks.peeking import is_any_thread_in
 
 _OF_ALEMBIC = re.compile(
     "branches|check|current|downgrade|edit|heads|history|init|merge|migrate|revision|show|stamp"
@@ -25,16 +26,9 @@ _FLASK_OPTIONS_WITH_VALUE = ("-A", "--app", "-e", "--env-file")
 
 def is_mere_command() -> bool:
     """Return True in a command that manages the schema, inspects the application, or is a shell."""
-    return hasattr(sys, "ps1") or _is_alembic_running() or _names_command(*sys.argv or [""])
-
-
-def _is_alembic_running() -> bool:
     # The node may have a thread of its own, for whose start `env.py` waits.
-    return any(
-        frame.f_globals.get("__name__") == "alembic.command"
-        for top in sys._current_frames().values()  # noqa: SLF001 - it is documented
-        for frame, _ in walk_stack(top)
-    )
+    is_in_alembic = is_any_thread_in("alembic.command")
+    return hasattr(sys, "ps1") or is_in_alembic or _names_command(*sys.argv or [""])
 
 
 def _names_command(script: str, *words: str) -> bool:

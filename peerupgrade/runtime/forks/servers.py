@@ -11,6 +11,7 @@ from concurrent.futures import Future
 from typing import Any
 
 from peerupgrade.errors import ConfigError, RefusedError
+from peerupgrade.tricks.peeking import target_module
 
 LAZY_APPS = "start uWSGI with --lazy-apps (lazy-apps = true)"
 
@@ -39,8 +40,7 @@ def is_pool_child() -> bool:
     if current_process is None:
         return False
     process = current_process()
-    home = getattr(getattr(process, "_target", None), "__module__", "")
-    return "PoolWorker" in process.name or home == "concurrent.futures.process"
+    return "PoolWorker" in process.name or target_module(process) == "concurrent.futures.process"
 
 
 def _uwsgi() -> Any:

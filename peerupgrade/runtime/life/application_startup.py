@@ -12,9 +12,9 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from mmap import mmap
 from typing import Any
 
-from peerupgrade.adapters.stop_signals import until_stop_signal
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.core.raising.startup import SLOW_S, Phase, Sign, Startup
+from peerupgrade.tricks.stop_signals import until_stop_signal
 
 _PEERS_S, _SAME_QUESTION_S = 3.0, 0.4
 

@@ -50,6 +50,7 @@ from peerupgrade.runtime.life.stop_at_end import StopAtEnd
 from peerupgrade.runtime.life.too_late import report_missed_format, report_missed_hook
 from peerupgrade.runtime.operators.on_demand import notifier_class, operations_class, server_class
 from peerupgrade.runtime.operators.serving import Listening, serve
+from peerupgrade.runtime.program.blocked_loop import dismiss_watchers
 from peerupgrade.runtime.program.gate_state import (
     NOT_STARTED,
     STOPPING,
@@ -223,8 +224,7 @@ class Lifetime:
         if declared.role.has_own_program:
             self.watch, settings = ProcessWatch(declared, connected), declared.effective_settings
             if declared.mode.connect is open_ports and (settings.ephemeral or settings.bake_s):
-                are_children_idle = partial(self._are_children_drained, None)
-                self._resources.callback(self.watch.watch_end(are_children_idle))
+                self.watch.watch_end(self._resources, partial(self._are_children_drained, None))
         driver.start()
         if transport is not None:
             await transport.start(driver.receive_packet)
@@ -387,6 +387,7 @@ class Lifetime:
         async with AsyncExitStack() as stack:  # runs them all, from the last to the first
             stack.callback(self._advance, Trigger.CLOSED)
             stack.callback(self._declared.startup.forget)
+            stack.callback(dismiss_watchers)
             stack.push_async_callback(self._resources.aclose)
             if self.connected is not None:
                 stack.push_async_callback(self.connected.driver.close)

@@ -24,7 +24,6 @@ from concurrent.futures import Future
 from weakref import WeakSet
 
 from peerupgrade.adapters.posix import IS_POSIX, after_fork
-from peerupgrade.adapters.stop_signals import wait_or_exit
 from peerupgrade.adapters.threads import result_of, unpatched, wait_done
 from peerupgrade.core.explain.node_status import NodeStatus, node_status
 from peerupgrade.errors import ConfigError, UnavailableError
@@ -37,6 +36,7 @@ from peerupgrade.runtime.life.lifetime import Lifetime
 from peerupgrade.runtime.life.node_thread import NodeThread
 from peerupgrade.runtime.life.states import State
 from peerupgrade.runtime.program.gate_state import NOT_STARTED, GateState
+from peerupgrade.tricks.stop_signals import wait_or_exit
 
 _processes: WeakSet[Process] = WeakSet()
 

@@ -10,12 +10,11 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from math import inf
 
 from msgspec.structs import replace
 
-from peerupgrade.adapters.exit_status import is_exiting_with_error, watch_exits
 from peerupgrade.adapters.threads import running_loop
 from peerupgrade.core.explain.failed_starts import mutual_wait, mutual_waiters
 from peerupgrade.core.membership.knowledge import Membership
@@ -32,6 +31,7 @@ from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
+from peerupgrade.tricks.exit_status import is_exiting_with_error, watching_exits
 
 _log = logging.getLogger("peerupgrade")
 
@@ -191,17 +191,18 @@ class ProcessWatch:
 
     # --- the end ----------------------------------------------------------------------------------
 
-    def watch_end(self, are_children_idle: Callable[[], bool]) -> Callable[[], None]:
-        """Notice `sys.exit`, and an unhandled SIGTERM until the returned function is called."""
-        from peerupgrade.adapters.termination import before_termination  # it needs POSIX
+    def watch_end(self, resources: AsyncExitStack, are_children_idle: Callable[[], bool]) -> None:
+        """Notice `sys.exit` and an unhandled SIGTERM, until the resources are closed."""
+        from peerupgrade.tricks.termination import before_termination  # it needs POSIX
 
         if self._membership.config.bake_ms:
-            watch_exits()
-        return before_termination(
+            resources.enter_context(watching_exits)
+        remove = before_termination(
             lambda: asyncio.run_coroutine_threadsafe(
                 self._terminated(are_children_idle), self._connected.loop
             )
         )
+        resources.callback(remove)
 
     def close(self) -> None:
         """Tell the peers that the program accepts no more connections, and end its master jobs."""

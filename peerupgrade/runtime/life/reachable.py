@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Protocol
 
-from peerupgrade.adapters.stop_signals import until_stop_signal
+from peerupgrade.tricks.stop_signals import until_stop_signal
 
 
 class _Node(Protocol):

@@ -17,9 +17,10 @@ import sys
 from collections.abc import Coroutine
 from typing import Any, Protocol
 
-from peerupgrade.adapters.exit_status import is_failure
 from peerupgrade.adapters.threads import wait_done
 from peerupgrade.runtime.program.tasks import AGAIN_S
+from peerupgrade.tricks.exit_status import is_failure
+from peerupgrade.tricks.peeking import error_of
 
 _CLOSE_S = 5.0  # for the connections and an embedded store, after the stop itself
 _TASK_NAME = "peerupgrade-stop-at-end"
@@ -110,8 +111,7 @@ class StopAtEnd:
             if self._is_dismissed:
                 raise
             if is_end and (owner is None or owner.done()):
-                # Asking with `exception()` would keep asyncio from logging it.
-                await self._stop(has_failed=is_failure(getattr(owner, "_exception", None)))
+                await self._stop(has_failed=is_failure(error_of(owner)))
             else:
                 self._watch_later()
             raise

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
-import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
 from typing import TypeAlias
 
 from peerupgrade.adapters.posix import after_fork
 from peerupgrade.adapters.threads import start_thread, unpatched
+from peerupgrade.tricks.peeking import stack_of
 
 _Where: TypeAlias = tuple[asyncio.AbstractEventLoop, int]  # an event loop and its thread
 
@@ -27,31 +25,44 @@ _PAUSE_S = 0.5
 _thread_id = unpatched("_thread", "get_ident")
 
 
+class _Watcher:
+    """A thread that runs until it is dismissed and its callbacks have ended."""
+
+    def __init__(self) -> None:
+        self.callbacks: dict[object, _Where] = {}
+        self.dismissal = unpatched("_thread", "allocate_lock")()
+        self.dismissal.acquire()
+        _watchers.append(self)
+        with suppress(RuntimeError):  # the process is ending
+            start_thread("peerupgrade-watch", self._watch)
+
+    def _watch(self) -> None:
+        is_dismissed = False
+        while self.callbacks or not is_dismissed:
+            is_dismissed |= self.dismissal.acquire(timeout=_PAUSE_S)
+            for loop, thread in set(self.callbacks.copy().values()):
+                _check(loop, thread)
+
+
+_watchers: list[_Watcher] = []  # several only if threads have begun their first callbacks together
+
+
 @contextmanager
 def watching_loop() -> Iterator[None]:
     """Watch the running event loop during the block."""
-    watched, key = _watched(), object()
-    watched[key] = asyncio.get_running_loop(), _thread_id()
+    watcher, key = next(iter(_watchers), None) or _Watcher(), object()
+    watcher.callbacks[key] = asyncio.get_running_loop(), _thread_id()
     try:
         yield
     finally:
-        del watched[key]
+        del watcher.callbacks[key]
 
 
-@cache
-def _watched() -> dict[object, _Where]:
-    """Start the thread, and return the dictionary in which it finds the running callbacks."""
-    watched: dict[object, _Where] = {}
-
-    def watch() -> None:
+def dismiss_watchers() -> None:
+    """Let the thread end, because a node has stopped. The next callback starts another one."""
+    with suppress(IndexError):
         while True:
-            unpatched("time", "sleep")(_PAUSE_S)
-            for loop, thread in set(watched.copy().values()):
-                _check(loop, thread)
-
-    with suppress(RuntimeError):  # the process is ending
-        start_thread("peerupgrade-watch", watch)
-    return watched
+            _watchers.pop().dismissal.release()
 
 
 def _check(loop: asyncio.AbstractEventLoop, thread: int) -> None:
@@ -64,14 +75,13 @@ def _check(loop: asyncio.AbstractEventLoop, thread: int) -> None:
         return
     if response.acquire(timeout=_BLOCKED_S) or not loop.is_running():  # the program may have ended
         return
-    stack = traceback.format_stack(sys._current_frames().get(thread))  # noqa: SLF001
     _log.warning(
         "something blocks the event loop, so this node does not respond: use asynchronous calls or"
         " asyncio.to_thread; in a master job, see `peerupgrade guide peers`. It is here:\n%s",
-        "".join(stack),
+        stack_of(thread),
     )
     while not response.acquire(timeout=_BLOCKED_S) and not loop.is_closed():
         pass
 
 
-after_fork(_watched.cache_clear)
+after_fork(_watchers.clear)

@@ -18,9 +18,9 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from signal import SIGTERM
+from signal import SIG_DFL, SIGTERM, getsignal
 
-from peerupgrade.adapters.threads import start_thread, wait_done
+from peerupgrade.adapters.threads import start_thread, unpatched, wait_done
 
 _GOODBYE_S = 1.0  # the longest delay of the end
 
@@ -34,6 +34,7 @@ class _Termination:
         self._goodbyes: list[Callable[[], Future[None]]] = []
         self._pipe: tuple[int, int] | None = None
         self._handler: int | None = None
+        self._lock = unpatched("_thread", "RLock")()
         # A child that inherited the handler would wake its parent's thread, and end the parent.
         os.register_at_fork(
             before=self._disarm, after_in_parent=self._arm, after_in_child=self._forget
@@ -43,27 +44,36 @@ class _Termination:
         """Wait for `goodbye` before SIGTERM takes effect, until the returned function is called."""
         if _get_handler(SIGTERM) not in (0, self._handler) or "uwsgi" in sys.modules:
             return lambda: None  # uWSGI installs its handler later, and forks behind Python's back
-        if self._pipe is None:
-            self._pipe = os.pipe()
-            os.set_blocking(self._pipe[1], False)
-            start_thread("peerupgrade-sigterm", partial(self._watch, self._pipe[0]))
-        self._goodbyes.append(goodbye)
-        self._arm()
+        with self._lock:
+            if self._pipe is None:
+                self._pipe = os.pipe()
+                os.set_blocking(self._pipe[1], False)
+                start_thread("peerupgrade-sigterm", partial(self._watch, self._pipe[0]))
+            self._goodbyes.append(goodbye)
+            self._arm()
         return partial(self._remove, goodbye)
 
     def _remove(self, goodbye: Callable[[], Future[None]]) -> None:
-        self._goodbyes = [other for other in self._goodbyes if other is not goodbye]
-        if not self._goodbyes:
+        with self._lock:
+            self._goodbyes = [other for other in self._goodbyes if other is not goodbye]
+            if self._goodbyes or self._pipe is None:
+                return
             self._disarm()
+            if _get_handler(SIGTERM) and getsignal(SIGTERM) == SIG_DFL:
+                return  # an extension module may still call our handler, which writes to the pipe
+            pipe, self._pipe = self._pipe, None
+            os.close(pipe[1])  # this ends the thread
 
     def _arm(self) -> None:
-        if self._goodbyes and self._pipe is not None and not _get_handler(SIGTERM):
-            faulthandler.unregister(SIGTERM)  # it does not know if its handler was replaced
-            faulthandler.register(SIGTERM, self._pipe[1], all_threads=False)
-            self._handler = _get_handler(SIGTERM)
+        with self._lock:
+            if self._goodbyes and self._pipe is not None and not _get_handler(SIGTERM):
+                faulthandler.unregister(SIGTERM)  # it does not know if its handler was replaced
+                faulthandler.register(SIGTERM, self._pipe[1], all_threads=False)
+                self._handler = _get_handler(SIGTERM)
 
     def _disarm(self) -> None:
-        if _get_handler(SIGTERM) == self._handler:
+        # Without the pipe, the same handler can only be one that the program has registered.
+        if self._pipe is not None and _get_handler(SIGTERM) in (0, self._handler):
             faulthandler.unregister(SIGTERM)
 
     def _forget(self) -> None:
@@ -72,6 +82,7 @@ class _Termination:
             with suppress(OSError):
                 os.close(end)
         self._goodbyes, self._pipe = [], None
+        self._lock = unpatched("_thread", "RLock")()
 
     def _watch(self, pipe: int) -> None:
         while os.read(pipe, 2**16):
@@ -85,6 +96,7 @@ class _Termination:
                 self._goodbyes = []
                 self._disarm()
                 os.kill(os.getpid(), SIGTERM)
+        os.close(pipe)
 
 
 before_termination = _Termination().add

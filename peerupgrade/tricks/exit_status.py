@@ -1,7 +1,7 @@
 """Tells whether this process is ending with an error.
 
 Python does not tell exit handlers the status. It keeps an uncaught exception, but not `SystemExit`.
-So `watch_exits` wraps `sys.exit`, which otherwise behaves as before.
+So `watching_exits` wraps `sys.exit`, which otherwise behaves as before.
 """
 
 from __future__ import annotations
@@ -9,9 +9,11 @@ from __future__ import annotations
 import inspect
 import sys
 import threading
-from functools import cache, wraps
+from collections.abc import Callable
 from signal import SIGINT, SIGTERM
 from typing import NoReturn
+
+from peerupgrade.tricks.patching import Patch
 
 # Handlers of these signals often exit with the signal's number, or with the status of a shell.
 _ORDERLY = (None, 0, SIGTERM, 128 + SIGTERM, 128 + SIGINT)
@@ -41,21 +43,16 @@ def is_failure(error: BaseException | None) -> bool:
     return isinstance(error, Exception)
 
 
-@cache
-def watch_exits() -> None:
-    """Notice calls of `sys.exit` with an error status from now on."""
-    original = sys.exit
+def _exit(original: Callable[..., NoReturn], status: object = None, /) -> NoReturn:
+    try:
+        original(status)
+    except SystemExit as error:
+        if is_failure(error):
+            vars(error)["_peerupgrade"] = _PendingExit()
+        raise
 
-    @wraps(original)
-    def exit_(status: str | int | None = None, /) -> NoReturn:
-        try:
-            original(status)
-        except SystemExit as error:
-            if is_failure(error):
-                vars(error)["_peerupgrade"] = _PendingExit()
-            raise
 
-    sys.exit = exit_
+watching_exits = Patch(sys, "exit", _exit)
 
 
 def is_exiting_with_error() -> bool:
