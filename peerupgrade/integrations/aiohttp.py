@@ -145,12 +145,7 @@ async def _operating_or_failing(node: Node) -> None:
 async def _guarded(
     node: Node, name: str, request: web.Request, handler: Handler
 ) -> web.StreamResponse:
-    """Handle a request inside `node.guard`, which keeps it at one version from start to end.
-
-    This is the slow path, used when the node is not serving normally. If the node's lease has just
-    expired, the request waits briefly for its renewal. If the node may not serve, the response has
-    the status 503. `name` is what operators see if the request delays an upgrade.
-    """
+    """The slow path of a request, for a node that is not serving normally."""
     async with AsyncExitStack() as stack:
         try:
             await stack.enter_async_context(node.guard(name))

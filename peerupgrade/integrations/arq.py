@@ -181,10 +181,7 @@ class NodeJobs:
         await ending
 
     async def _record_end(self, context: _Context) -> None:
-        """Stop tracking a job that has ended, so that no upgrade waits for it.
-
-        A job that arq will run again is still tracked.
-        """
+        """Stop tracking a job that has ended, unless arq will run it again."""
         headers = context.get(_HEADERS)
         if self._backlog is None or not headers:
             return

@@ -159,12 +159,7 @@ class NodeMiddleware:
             await self._node.stop()
 
     async def _guarded(self, name: str, scope: Message, receive: Receive, send: Send) -> None:
-        """Handle a request inside `node.guard`, which keeps it at one version from start to end.
-
-        This is the slow path, used when the node is not serving normally. If the node's lease has
-        just expired, the request waits briefly for its renewal. If the node may not serve, the
-        response has the status 503. `name` is what operators see if the request delays an upgrade.
-        """
+        """The slow path of a request, for a node that is not serving normally."""
         async with AsyncExitStack() as stack:
             try:
                 await stack.enter_async_context(self._node.guard(name))
@@ -264,10 +259,7 @@ class _Lifespan:
         return message
 
     async def _answer(self, message: Message) -> None:
-        """Pass the application's lifespan answer on to the server.
-
-        Unless the answer is a successful startup, the node is stopped first.
-        """
+        """Pass an answer on to the server. Unless the startup has succeeded, end the node first."""
         self._has_answered = True
         if message["type"] == "lifespan.startup.complete":
             self._node.startup_done()

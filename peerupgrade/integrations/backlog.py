@@ -142,8 +142,6 @@ class Backlog:
     async def forget(self, is_waiting: Callable[[str], Awaitable[bool]]) -> None:
         """While an upgrade waits for older jobs, stop tracking those that the queue has dropped.
 
-        Older jobs are those whose sender behaved as an earlier version than the acting one.
-
         Args:
             is_waiting: Tells whether the queue still has a job with the given name.
         """
@@ -157,8 +155,6 @@ class Backlog:
     ) -> None:
         """While an upgrade waits for older jobs, stop tracking repeating jobs that were deleted.
 
-        Older jobs are those whose sender behaved as an earlier version than the acting one.
-
         Args:
             read_schedules: Yields the task and the version of every repeated schedule.
         """
@@ -167,11 +163,7 @@ class Backlog:
                 await self.remove({KEY: key})
 
     async def _awaited(self) -> list[str]:
-        """Return the keys of the tracked jobs and schedules that now delay an upgrade.
-
-        Those are the ones of versions below the acting version. The list is empty unless all
-        members have switched to that version, and the upgrade of the data is still unfinished.
-        """
+        """Return the keys of the tracked jobs and schedules that now delay an upgrade."""
         record = self._node.status().record
         if record is None or not record.is_settled or record.data == record.acting:
             return []  # a job that was just recorded may not have been sent yet
@@ -179,9 +171,6 @@ class Backlog:
 
     async def _drain(self, context: StepContext) -> None:
         """Wait until no job sent by a version older than `context.version` is left.
-
-        The master runs this after all members have switched to that version. It reports its
-        progress through `context`.
 
         Raises:
             DataError: A repeating schedule would keep sending jobs of an older version.
@@ -200,10 +189,7 @@ class Backlog:
             await asyncio.sleep(_COUNT_S)
 
     async def _count_recorded(self, version: str) -> tuple[int, str]:
-        """Count the unfinished jobs that were recorded as sent by a version older than `version`.
-
-        Return the count, and a note that tells operators what happens if those jobs are lost.
-        """
+        """Return the number of older jobs that are recorded, and a note for operators."""
         keys = await self._older(version)
         if schedules := sorted(key for key in keys if key.startswith(_SCHEDULE)):
             others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
@@ -218,10 +204,7 @@ class Backlog:
         return len(keys), f"{lost}, {unless}"
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
-        """Count the jobs in the watched queues that were sent by a version older than `version`.
-
-        Return the count, and a note that tells operators in which queues those jobs wait.
-        """
+        """Return the number of older jobs in the watched queues, and a note for operators."""
         is_older, per_queue = self._is_older_than(version), Counter[str]()
         for read_queues in self._queues:
             async for queue, headers in read_queues():

@@ -165,19 +165,12 @@ class NodeMiddleware(TaskiqMiddleware):
             raise
 
     async def unschedule(self, labels: dict[str, str]) -> None:
-        """Stop tracking the job with these labels, because it will not be run as scheduled.
-
-        An upgrade then no longer waits for the job.
-        """
+        """Stop tracking the job with these labels, because it will not be run as scheduled."""
         if self._backlog is not None:
             await self._backlog.remove(labels)
 
     async def _labels(self, labels: dict[str, Any], due_in_s: float) -> dict[str, str]:
-        """Track an outgoing job, so that upgrades wait for it; return the labels to add to it.
-
-        `labels` are those that the job already has, and the job may begin after `due_in_s` seconds.
-        The result is empty if the job needs no further labels.
-        """
+        """Track an outgoing job, so that upgrades wait for it; return the labels to add to it."""
         if VERSION not in labels:
             return await headers_of_new_job(self._node, self._backlog, due_in_s=due_in_s)
         if self._backlog is None:
@@ -200,11 +193,7 @@ class NodeMiddleware(TaskiqMiddleware):
         return message
 
     async def post_execute(self, message: TaskiqMessage, result: TaskiqResult[Any]) -> None:
-        """Note that a job has ended, so that an upgrade no longer waits for it.
-
-        This also leaves the `node.guard` block that kept the job at one version. A job that was
-        queued again is still tracked as unfinished.
-        """
+        """End the guard of a job, and stop tracking the job unless it was queued again."""
         stack, headers = self._guards[asyncio.current_task()].pop()
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
             headers.clear()  # the job waits in the queue again, so it stays in the backlog
@@ -237,10 +226,7 @@ def _require_known_queues(broker: Any) -> None:
 
 
 async def _read_redis_queues(broker: Any) -> QueuedJobs:
-    """Yield the queue name and the labels of each job that waits in a taskiq-redis broker.
-
-    Both the broker's own queues and the queues that its tasks name are read.
-    """
+    """Yield the queue name and the labels of each job that waits in a taskiq-redis broker."""
     named = (task.labels.get("queue_name") for task in broker.get_all_tasks().values())
     queues = {broker.queue_name, *getattr(broker, "additional_streams", ()), *filter(None, named)}
     async with _redis_client(broker) as client:

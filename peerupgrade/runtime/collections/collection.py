@@ -370,10 +370,7 @@ class Collection:
             )
 
     def _warn_of_loss(self, change: _Change, put: Put) -> None:
-        """Log a warning if a written value will differ when it is read back.
-
-        Each kind of difference is logged only once.
-        """
+        """Warn once of each way in which a written value will differ when it is read back."""
         what = self.formats.find_change(change.value, put.payload, change.format, put.format)
         if what and what not in self._warned:
             self._warned.add(what)

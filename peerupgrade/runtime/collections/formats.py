@@ -188,10 +188,7 @@ class Formats:
     def convert_all(
         self, documents: Sequence[tuple[str, StoredDocument]], target: str
     ) -> tuple[Conversion, ...]:
-        """Convert documents, each given with its key, to the format `target`, without writing them.
-
-        The result for a document that cannot be converted has the reason in its field `error`.
-        """
+        """Call `convert` for each document, which is given with its key."""
         return tuple(self.convert(key, document, target) for key, document in documents)
 
     def is_reversible(self, newer: str, older: str) -> bool:
@@ -306,10 +303,7 @@ class Formats:
 
 
 def _another(value: Any) -> Any:
-    """Return a value that differs from the given one, and if possible has the same type.
-
-    The type is kept for booleans, numbers, strings and lists. Anything else becomes a string.
-    """
+    """Return a value that differs from the given one, and if possible has the same type."""
     match value:
         case bool():
             return not value

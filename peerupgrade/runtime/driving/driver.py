@@ -205,10 +205,7 @@ class Driver:
     # --- effects ----------------------------------------------------------------------------------
 
     def _make_performers(self) -> Mapping[type[effects.Effect], Callable[[Any], object]]:
-        """Map each type of action that the node's decision logic can ask for to its handler.
-
-        Actions that run the application's callbacks are not included.
-        """
+        """Return the handler of each effect that runs no callback of the application."""
         return {
             effects.CallStore: self._begin_store_call,
             effects.CallLock: self._begin_lock_call,

@@ -27,11 +27,7 @@ class Events:
         self._listeners: set[asyncio.Queue[NodeEvent]] = set()
 
     def publish(self, emitted: Emit, record: ClusterRecord | None) -> None:
-        """Log an event, and send it to all listeners.
-
-        The event is labelled with the change counter (the revision) of `record`, the cluster's
-        state.
-        """
+        """Log an event, and send it to all listeners with the revision of `record`."""
         event = emitted.event
         level = logging.ERROR if event in _ERRORS else logging.INFO
         if not self._listeners and not log.isEnabledFor(level):

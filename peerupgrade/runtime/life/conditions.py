@@ -207,10 +207,7 @@ class NodeConditions:
         return self._core.membership.view is not None or self._may_serve()
 
     def log_trouble(self) -> None:
-        """Log why the node's program is not serving, or that it is serving while the store fails.
-
-        The same reason is logged only once.
-        """
+        """Log once why the program is not serving, or that it serves while the store fails."""
         membership, trouble = self._core.membership, ""
         if membership.operating is not None:
             self._troubles.clear()

@@ -72,11 +72,7 @@ def _is_local(config: NodeConfig) -> bool:
 def late_rollback(
     error: RefusedError, snapshot: Snapshot, config: NodeConfig, cluster: str
 ) -> RefusedError:
-    """Add a remedy to the error of a node that was refused because its release is too old.
-
-    The new hint names the command that lowers the acting version to that release. If the cluster
-    would refuse this command as unsafe, the hint also says why.
-    """
+    """Add the command for a downgrade, and its obstacles, to the refusal of an old release."""
     if snapshot.record is not None and may_be_foreign(config.scheme, snapshot.record):
         return error  # the command would turn off the changes of another application
     command = downgrade_command(config, cluster)

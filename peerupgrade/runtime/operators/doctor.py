@@ -167,10 +167,7 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
 
 
 async def _check_keys(subject: str, connection: StoreConnection, keys: Keys) -> list[Finding]:
-    """Report keys of this cluster that have the wrong Redis type, as another program wrote them.
-
-    `subject` names the server in the findings.
-    """
+    """Report keys of this cluster that have the wrong Redis type, as another program wrote them."""
     findings = []
     replies = [connection.begin("TYPE", key) for key in keys.kinds]
     for (key, kind), reply in zip(keys.kinds.items(), replies, strict=True):
@@ -183,10 +180,7 @@ async def _check_keys(subject: str, connection: StoreConnection, keys: Keys) -> 
 
 
 async def _check_write(subject: str, connection: StoreConnection, keys: Keys) -> list[Finding]:
-    """Test that a server accepts writes: write a key, read it back, and remove it.
-
-    Return no findings if that works. `subject` names the server in a finding.
-    """
+    """Test that a server accepts writes: write a key, read it back, and remove it."""
     value = secrets.token_hex(8)
     key = f"{keys.probe}:{value}"  # another check may run at the same time
     await connection.ask("SET", key, value, "PX", _PROBE_MS)

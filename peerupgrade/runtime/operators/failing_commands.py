@@ -21,11 +21,7 @@ _INTERVAL_S = 10.0
 async def report_failing_commands(
     name: str, store: Store, find: Callable[[], Iterable[ConfigError]]
 ) -> None:
-    """Keep reporting to the store which of an agent's configured commands cannot be run.
-
-    `name` is the name of the agent's node. `find` is called regularly in a thread, and returns an
-    error for each such command. The reporting continues until it is cancelled.
-    """
+    """Keep telling the store which of an agent's commands cannot run. `find` gets a thread."""
     reported = None
     while True:
         problems = await asyncio.to_thread(

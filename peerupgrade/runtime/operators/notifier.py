@@ -96,10 +96,7 @@ class Notifier:
         await asyncio.sleep(_SETTLE_S)
 
     def _revision(self) -> int:
-        """Return the change counter of the cluster's state.
-
-        The result is 0 until this node, as the master, has read the store.
-        """
+        """Return the revision of the cluster record; 0 until this master has read the store."""
         core = self.operations.core
         record = core.membership.newest_record
         return 0 if record is None or core.master.snapshot is None else record.revision

@@ -173,11 +173,7 @@ class Operations:
         return report
 
     async def _refusal_of_new_connections(self) -> replies.Failed | None:
-        """Open a test connection to the store, and return the failure if the store refuses it.
-
-        A store does so, for example, when it has reached `maxclients`. In all other cases, the
-        result is None.
-        """
+        """Return the failure if the store refuses a test connection, as it does at `maxclients`."""
         if not self.links:
             return None
         try:
@@ -589,21 +585,14 @@ class Operations:
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:
-    """Return a snapshot of the store, updated with `record` if that is newer.
-
-    `record` is the node's own copy of the cluster's state. With the update, all parts of a report
-    show the same state.
-    """
+    """Update a snapshot with a newer record, so that all parts of a report show the same state."""
     if snapshot is None or record is None or not is_same_and_newer(record, snapshot.record):
         return snapshot
     return snapshot.updated(record=record)
 
 
 def _store_note(failure: replies.Failed | None, live: bool) -> str:
-    """Describe why the store cannot be used, for operators; return "" if `failure` is None.
-
-    Unless `live` is true, the text adds that the report shows only the last known state.
-    """
+    """Describe why the store cannot be used, for operators; return "" if `failure` is None."""
     if failure is None:
         return ""
     problem = "refuses writes" if failure.refused else "does not answer"

@@ -335,10 +335,7 @@ class ApplicationRunner:
             self._feed(ChecksMeasured(effect.call, samples))
 
     def _convert(self, effect: ConvertDocuments) -> None:
-        """Convert a batch of shared data to another format, and pass on the result to the node.
-
-        This runs in the event loop. The batch is small enough to block the loop only briefly.
-        """
+        """Convert a batch of documents. It is small enough to block the event loop only briefly."""
         started_s = time.perf_counter()
         formats = self._application.collections[effect.collection].formats
         with span("convert", collection=effect.collection, records=len(effect.documents)):

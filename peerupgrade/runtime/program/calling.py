@@ -18,13 +18,7 @@ _T = TypeVar("_T")
 
 
 def check_callback(what: str, callback: object) -> None:
-    """Check that a decorator was applied to a function.
-
-    `what` is the name of the decorator, such as `on_acting`, for the error message.
-
-    Raises:
-        ConfigError: `callback` is not callable.
-    """
+    """Raise `ConfigError` unless the decorator named `what` was applied to a function."""
     if not callable(callback):
         raise ConfigError(
             f"{what} got {callback!r:.100} instead of a function",

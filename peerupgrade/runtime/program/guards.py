@@ -144,12 +144,7 @@ class Guards:
         return len(self._operations)
 
     def begin_if_steady(self, name: str) -> Operation | None:
-        """Begin a request or job that keeps one version, on the fast path for a serving node.
-
-        `name` is what operators see if it delays an upgrade. Return the object that tracks it, or
-        None if the node is not serving normally, or if the caller is already inside such a request
-        or job. With None, the caller must use the node's slower, general method.
-        """
+        """The fast path of `begin`; None inside another operation, or if the node is not steady."""
         steady, outer, now_s = self.steady, current_operation.get(), self.now_s()
         if steady is None or now_s >= steady.until_s:
             return None
@@ -168,10 +163,7 @@ class Guards:
     def begin(
         self, behaviour: Behaviour, name: str, release: Callable[[], None] | None = None
     ) -> Operation:
-        """Begin tracking a request or job that keeps the version in `behaviour` until it ends.
-
-        `name` is what operators see if it delays an upgrade. Pass the result to `end` afterwards.
-        """
+        """Begin an operation, which keeps `behaviour` until it is passed to `end`."""
         steady = self.steady
         gates = steady.gates if steady and steady.gates.behaviour == behaviour else None
         operation = Operation(
@@ -189,9 +181,8 @@ class Guards:
             operation.release()
         # An operation that has ended may stay the current one, because it then counts as none.
         if operation.outer is not None and operation.outer.guards is not None:
-            current_operation.set(
-                operation.outer
-            )  # `reset` would fail if another task ends the operation
+            # `reset` would fail if another task ends the operation.
+            current_operation.set(operation.outer)
         operation.outer = None  # or operations that follow each other would form an endless chain
         if not self._waiters:
             return
@@ -202,20 +193,14 @@ class Guards:
                 self._loop.call_soon_threadsafe(self._changed.set)
 
     def are_drained(self, keep: Behaviour | None) -> bool:
-        """Return True if all running requests and jobs use the version `keep`.
-
-        If `keep` is None, return True only if none is running.
-        """
+        """Return True if no operation runs with a behaviour other than `keep`."""
         return self._are_children_drained(keep) and self._other_than(keep) is None
 
     def _other_than(self, keep: Behaviour | None) -> Operation | None:
         return next((one for one in tuple(self._operations) if one.behaviour != keep), None)
 
     async def drained(self, keep: Behaviour | None) -> None:
-        """Wait until all running requests and jobs use the version `keep`.
-
-        If `keep` is None, wait until none is running.
-        """
+        """Wait until no operation runs with a behaviour other than `keep`."""
         self._waiters += 1
         try:
             while not self.are_drained(keep):
@@ -228,11 +213,7 @@ class Guards:
             self._waiters -= 1
 
     def oldest(self, keep: Behaviour | None, node: str) -> str:
-        """Describe the oldest running request or job that uses a version other than `keep`.
-
-        Return "" if there is none. If `keep` is None, all running requests and jobs count. `node`
-        is the name of this node, which the description mentions.
-        """
+        """Describe the oldest operation with a behaviour other than `keep`; "" if there is none."""
         operation = self._other_than(keep)
         if operation is None:
             return "" if self.are_drained(keep) else f"an operation in a child process of {node}"

@@ -131,10 +131,7 @@ class HookRecorder:
 
     @property
     def epoch(self) -> int:
-        """The sequence number of the master that runs this hook.
-
-        Later masters have higher numbers.
-        """
+        """The epoch of the master that runs this hook."""
         return self._run.epoch
 
     async def save(self, **changes: Any) -> None:
@@ -166,10 +163,7 @@ class HookRecorder:
         self.state = new
 
     async def save_failure(self, error: Exception) -> None:
-        """Save the error of a hook in the store, where operators see it.
-
-        If the store is down, the error is only in the local log.
-        """
+        """Save the error of a hook for operators, unless the store is down."""
         with contextlib.suppress(PeerUpgradeError):
             failure = masked(f"{type(error).__name__}: {error}")
             await self.save(failure=failure[:_ERROR_CHARS_MAX])
@@ -260,19 +254,7 @@ class Hooks:
         *,
         last: bool = False,
     ) -> Register:
-        """Make a decorator that registers a hook.
-
-        Args:
-            phase: Whether the hook runs before the acting version rises, or after it as a
-                migration.
-            version: The release that needs the hook.
-            name: The name under which progress is stored; "" means the name of the function.
-            added: Is called once the decorator has registered its hook.
-            last: Whether to run it after the other hooks of its phase and version.
-
-        Raises:
-            ConfigError: The name cannot be used, or another hook of the version has it.
-        """
+        """Return the decorator of `Node.before` or `Node.migration`, which also calls `added`."""
         parsed = self._parse(version)
 
         def add(hook: _Function, /) -> _Function:
@@ -293,31 +275,19 @@ class Hooks:
         return add
 
     def register_command(self, phase: HookPhase, hook: HookOfCommand) -> None:
-        """Register a command that an agent runs once for each rise of the acting version.
-
-        `phase` says whether the command runs before the rise or after it.
-        """
+        """Register a command that an agent runs once for each rise of the acting version."""
         self._commands[phase] = hook
 
     @property
     def versions(self) -> Mapping[str, frozenset[Version]]:
-        """The versions for which hooks are registered, by phase.
-
-        The phase, which is the key, says whether the functions run before or after the acting
-        version rises. The node announces these versions to the cluster.
-        """
+        """The versions that have hooks, by phase, as the node announces them."""
         by_phase: dict[str, frozenset[Version]] = {
             phase: frozenset(hook.version for hook in hooks) for phase, hooks in self._hooks.items()
         }
         return by_phase | {phase.command: frozenset() for phase in self._commands}
 
     async def run(self, effect: RunHooks, store: Store, thread: HookThread) -> None:
-        """Run the application's hooks that are due and have not finished.
-
-        `effect` says which versions are due, and whether to run the functions that precede the rise
-        of the acting version or those that follow it. Their progress is saved in `store`. The first
-        error ends the run and is raised.
-        """
+        """Run the hooks that are due and have not finished. The first error ends the run."""
         reply = await store.call(ReadSnapshot())
         if not isinstance(reply, SnapshotRead):
             raise UnavailableError("the hooks cannot start: the store does not answer")

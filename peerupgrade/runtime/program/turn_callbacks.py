@@ -180,14 +180,7 @@ class TurnCallbacks:
         return TurnStep.PREPARE in self._callbacks
 
     def register(self, step: str, run: RunStep, is_done: IsStepDone | None) -> None:
-        """Register `run` as the callback of one step of the node's upgrade, such as `install`.
-
-        `is_done` tells whether the step was completed, if the process has ended during it. With
-        None, a default check is used.
-
-        Raises:
-            ConfigError: There is no such step, or it already has a callback.
-        """
+        """Register the callbacks of a step, as `Node.on_turn` describes."""
         check_callback("on_turn", run)
         known = [kind for kind in TurnStep if kind not in _OWN_STEPS]
         if step not in known:
@@ -218,18 +211,7 @@ class TurnCallbacks:
     async def run(
         self, order: TurnStepOrder, report_wait: Callable[[str], None] = _ignore
     ) -> tuple[StepOutcome, str]:
-        """Run one step of the node's upgrade, or check whether an interrupted one was completed.
-
-        `order` names the step, and says which of the two to do. The step's callback can call
-        `report_wait` to tell operators what it is waiting for.
-
-        Returns:
-            The outcome, and the text that the callback has returned for operators. The outcome of a
-            run is `DONE`. That of a check may also be `NOT_DONE` or `UNKNOWN`.
-
-        Raises:
-            Exception: The step has failed with this error of its callback.
-        """
+        """Run a step, or check an interrupted one. Return the outcome and a text for operators."""
         work = order.progress
         context = TurnContext(
             work.step, str(work.version), str(work.before), work.attempt, report_wait, work.task
@@ -276,10 +258,7 @@ class TurnCallbacks:
         return reading.installed if reading is not None else self._installed
 
     async def _is_done(self, work: TurnProgress) -> bool | None:
-        """Return whether an interrupted upgrade step was completed, or None if that is unknown.
-
-        This is the default for steps whose callback was registered without an `is_done` function.
-        """
+        """The default of `is_done` for an interrupted step; None if its outcome is unknown."""
         match work.step:
             case TurnStep.INSTALL:
                 installed, endings = await self._installed_now(), self.endings.read(work)

@@ -31,8 +31,6 @@ class UpgradeChecks:
     def register(self, check: Check, measure: Measure) -> None:
         """Add a check by which an upgrade is judged, such as a limit on the error rate.
 
-        `check` has the allowed bounds, and `measure` is the function that measures the value.
-
         Raises:
             ConfigError: `measure` is not a function, the check has no bound, or its name is taken.
         """

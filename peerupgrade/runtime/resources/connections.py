@@ -153,11 +153,7 @@ def _is_embedded_store_intact(settings: Settings) -> bool:
 def store_links(
     settings: Settings, store: StoreUrl | Access, timeout_s: float = 0.0
 ) -> list[RedisLink]:
-    """Return a `RedisLink`, which opens connections, for each server that elects the master.
-
-    A node becomes master by taking a lock on these servers. The first is the store, and the others
-    are those of the setting `lock_servers`.
-    """
+    """Return a link to each server that elects the master: the store, then the `lock_servers`."""
     slot_key = Keys(settings.cluster).record
     return [
         RedisLink(server, timeout_s=timeout_s or _reply_timeout_s(settings), slot_key=slot_key)
