@@ -94,6 +94,8 @@ async def witness(tmp_path):
         ("asyncio.run(with_wrapped_tasks())", 0, 0),
         ("start(); assert signal.getsignal(15) == signal.SIG_DFL; never_returns()", -15, 0),
         ("start(); terminate_child(); never_returns()", -15, 0),
+        ("start(); node.stop_thread(); start(); never_returns()", -15, 0),
+        ("start(); node.stop_thread(); start(); sys.exit(1)", 1, 1),
         ("node.expect_startup(); start(); never_returns()", -15, 1),
         ("start(); signal.signal(15, lambda *_: sys.exit()); stop_me(); time.sleep(60)", 0, 0),
         ("start(); report_after_goodbye(); never_returns()", -15, 0),
