@@ -264,12 +264,7 @@ class MemoryBus:
 
 
 class MemoryDisk:
-    """An in-memory disk for a node's state. It survives a restart of the node within a test.
-
-    Attributes:
-        state: The last saved state.
-        full: Whether saving fails, as on a full disk.
-    """
+    """An in-memory disk that survives a node's restart. Saving fails while it is `full`."""
 
     def __init__(self, state: PersistedState | None = None) -> None:
         self.state = state or PersistedState()

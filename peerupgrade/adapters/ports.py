@@ -67,11 +67,7 @@ class Store(Protocol):
 
 
 class LockServer(Protocol):
-    """One of the independent servers that elect the master, by granting a lock to one node.
-
-    Attributes:
-        failure: Why the last request was not answered; None if it was.
-    """
+    """One of the servers that grant the master's lock. `failure` says why it has not answered."""
 
     failure: Failed | None
 
@@ -122,12 +118,7 @@ class SendFault(StrEnum):
 
 @dataclass(slots=True)
 class Traffic:
-    """Counts the packets that a node has exchanged directly with other nodes since its start.
-
-    Attributes:
-        unsent: The packets that could not be sent, by reason.
-        refused: The received packets that were refused, by reason.
-    """
+    """Counts a node's gossip packets since its start; the unsent and refused ones by reason."""
 
     sent: int = 0
     sent_bytes: int = 0  # of frames, without the headers of the network

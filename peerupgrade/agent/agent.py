@@ -171,9 +171,7 @@ class Agent:
         settings: The settings that every node has.
         own: The settings that only agents have.
         read_versions: Reads the installed and the lowest supported version; called on every SIGHUP.
-        turn_steps: The steps of a node's upgrade, such as install and restart, by name.
         handover: The state passed on by the agent that ran in this process before, if any.
-        manager: The service manager (systemd) that has started this process.
         reload: Reads the settings again on SIGHUP.
 
     Attributes:

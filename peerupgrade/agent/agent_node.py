@@ -47,7 +47,6 @@ class AgentNode(Node):
     """The node inside an agent, which represents a program that runs as another process.
 
     Args:
-        settings: The settings of the node.
         continues: Whether the program is already running, because an earlier agent started it.
         read_store: Reads the URL of the store again, in case its password has changed.
         connect: Opens the node's connections. Tests replace it.

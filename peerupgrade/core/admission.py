@@ -19,13 +19,7 @@ WAITING_RULES = (Rule.FORMING, Rule.DOWNGRADE_UNCONFIRMED)
 
 
 class Admission(Struct, frozen=True):
-    """Whether a node with certain versions may join the cluster, and in which state.
-
-    Attributes:
-        rule: The name of the reason why the node may not serve; "" if it may.
-        membership: Whether it is admitted to serve, or only to wait on standby; None if it is
-            refused.
-    """
+    """The membership that a node gets, or None if it is refused, and the rule against serving."""
 
     rule: str
     membership: MembershipState | None

@@ -38,11 +38,7 @@ def topics() -> tuple[str, ...]:
 
 
 def page(topic: str) -> str:
-    """Return a page of the guide as Markdown.
-
-    Raises:
-        NotFoundError: There is no such page.
-    """
+    """Return a page of the guide as Markdown, or raise `NotFoundError`."""
     if topic not in topics():
         close = get_close_matches(topic, topics(), n=1)
         hint = f"did you mean {close[0]}?" if close else "list them: peerupgrade guide"
@@ -57,11 +53,7 @@ def page_title(topic: str) -> str:
 
 
 def section(topic: str, heading: str) -> str:
-    """Return one section of a guide page as Markdown; `heading` is its link anchor.
-
-    Raises:
-        NotFoundError: There is no such page or heading.
-    """
+    """Return the section of a page with the anchor `heading`, or raise `NotFoundError`."""
     headings = list(_HEADING.finditer(text := page(topic)))
     for number, match in enumerate(headings):
         if heading_id(match["text"]) == heading:

@@ -50,15 +50,7 @@ _CONTROLS = """<form role="search" action="{directory}index">
 
 @cache
 def html_page(topic: str, directory: str = "") -> str:
-    """Render a page of the guide as a self-contained HTML document.
-
-    Args:
-        topic: The name of the page.
-        directory: The URL prefix of the other pages, relative to this one.
-
-    Raises:
-        NotFoundError: There is no such page.
-    """
+    """Render a page of the guide with `make_document`, or raise `NotFoundError`."""
     from markdown_it import MarkdownIt
 
     markdown = MarkdownIt("commonmark", {"html": False, "highlight": _highlighted}).enable("table")
@@ -123,11 +115,7 @@ def make_document(title: str, body: str, directory: str, *, menu: str = "", quer
 
 
 def _menu(topic: str, tokens: list[Token], directory: str) -> str:
-    """Return the guide's HTML menu: all pages by group, and the current page's sections.
-
-    `topic` is the name of the current page, and `tokens` its parsed Markdown. `directory` is the
-    URL prefix of the guide's pages.
-    """
+    """Return the guide's HTML menu: all pages by group, and the current page's sections."""
     sections = "".join(
         f'<li><a href="#{opening.attrs["id"]}">{escape(content.content.replace("`", ""))}</a></li>'
         for opening, content in pairwise(tokens)
@@ -182,10 +170,7 @@ def _inline(tokens: Iterable[Token]) -> Iterator[Token]:
 
 
 def _address(link: str, directory: str) -> str:
-    """Convert a link to a guide's Markdown file into its URL; return other links unchanged.
-
-    `directory` is the URL prefix of the guide's pages.
-    """
+    """Convert a link to a guide's Markdown file into its URL; return other links unchanged."""
     name, hash_, heading = link.partition("#")
     if "://" in link or not name.endswith(".md"):
         return link

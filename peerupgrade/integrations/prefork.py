@@ -62,11 +62,7 @@ def worker_settings(settings: Settings) -> Settings:
 
 
 def _is_worker() -> bool:
-    """True if uvicorn, gunicorn or uWSGI has started this process as a worker.
-
-    Raises:
-        ConfigError: This process is gunicorn's master.
-    """
+    """True in a worker of uvicorn, gunicorn or uWSGI; gunicorn's master gets a `ConfigError`."""
     if servers.is_gunicorn() and not servers.is_worker():
         raise ConfigError(
             "gunicorn loads the application before it starts its workers (--preload, or preload_app"

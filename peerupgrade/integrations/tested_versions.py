@@ -27,12 +27,9 @@ TESTED = {
 
 
 def require(package: str, parts: Mapping[str, Callable[[], object]]) -> None:
-    """Check that an installed package still has the undocumented parts that we rely on.
+    """Raise `ConfigError` unless a package still has the undocumented parts that we rely on.
 
     `parts` maps the name of each part to a function that returns true if it is as expected.
-
-    Raises:
-        ConfigError: A part is missing or has changed. The message names the tested versions.
     """
     changed = [name for name, is_there in parts.items() if not _holds(is_there)]
     if not changed:

@@ -52,11 +52,7 @@ class Internals:
 
     @property
     def connected(self) -> ConnectedNode:
-        """The parts that exist only once the node has started, such as its connections.
-
-        Raises:
-            UnavailableError: The node was not started in this process.
-        """
+        """The node's connections; raises `UnavailableError` before its start in this process."""
         return self.process.connected()
 
     @property

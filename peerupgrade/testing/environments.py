@@ -155,11 +155,7 @@ class ReleaseProcess:
 
 @contextmanager
 def release_processes(releases: Iterable[object]) -> Iterator[Mapping[Installed, ReleaseProcess]]:
-    """Start a child process for each release that has its own virtual environment.
-
-    Those are the `Installed` objects among `releases`. Yield the processes by release, and end them
-    all after the block.
-    """
+    """During the block, run a child process for each `Installed` release; yield them by release."""
     processes: dict[Installed, ReleaseProcess] = {}
     try:
         for release in releases:
@@ -251,10 +247,7 @@ class InstalledCluster:
         raise value
 
     async def _continue(self, until_s: float = float("inf")) -> None:
-        """Deliver pending broadcasts to the child processes, or else advance virtual time.
-
-        Time advances to the earliest timer of any process, but not beyond `until_s`.
-        """
+        """Deliver pending broadcasts, or else advance to the next timer, but at most `until_s`."""
         await asyncio.sleep(0)  # the store broadcasts with the event loop
         now_s, processes = asyncio.get_running_loop().time(), self._processes.values()
         waiting = [process for process in processes if process.inbox]

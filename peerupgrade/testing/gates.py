@@ -153,10 +153,7 @@ def _constants(tree: ast.Module) -> Mapping[str, str]:
 
 
 def _collections(tree: ast.Module) -> Iterator[str]:
-    """Yield the names of the variables and attributes that hold a collection of shared data.
-
-    They are recognised by being assigned the result of a call such as `node.collection(...)`.
-    """
+    """Yield the names that are assigned the result of a call such as `node.collection(...)`."""
     for node in ast.walk(tree):
         match node:
             case (
@@ -241,11 +238,7 @@ class _Finder:
         return None
 
     def _is_gate(self, name: str, call: ast.Call) -> bool:
-        """Return whether a call of a method with a gate's name really is a gate.
-
-        Only `format` is in doubt. It is a gate if it is called on a collection of shared data, and
-        not if it is `str.format`, for example.
-        """
+        """True unless the call is a `format` of something else than a collection, such as text."""
         if name != "format":
             return True
         assert isinstance(call.func, ast.Attribute)

@@ -80,11 +80,7 @@ class MemoryConnection:
             self._cluster.acknowledge(message)
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
-        """Subscribe to the store's broadcasts, and return a function that unsubscribes.
-
-        With `members`, `receive` gets the changes of members. Otherwise it gets the changes of the
-        cluster's own state, such as its versions.
-        """
+        """Subscribe to the store's broadcasts, and return a function that unsubscribes."""
 
         def receive_unless_cut(message: Broadcast) -> None:
             if not self._is_cut:

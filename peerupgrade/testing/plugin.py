@@ -39,10 +39,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
-    """Run an `async def` test in virtual time if it uses the fixture `cluster`.
-
-    Return None for any other test, which leaves it to pytest or to another plug-in.
-    """
+    """Run an `async def` test with the fixture `cluster` in virtual time; leave others alone."""
     runner = _RUNNERS.get(pyfuncitem)
     if runner is None or not iscoroutinefunction(pyfuncitem.obj):
         return None

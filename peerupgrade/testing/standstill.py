@@ -133,10 +133,7 @@ def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
 
 
 def _awaiting(task: asyncio.Task[Any]) -> Iterator[FrameType]:
-    """Yield the stack frames of a suspended task, outermost first.
-
-    `Task.get_stack` would return only the first of them.
-    """
+    """Yield all frames of a suspended task, outermost first; `Task.get_stack` has only one."""
     awaited: Any = task.get_coro()
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         yield frame

@@ -60,13 +60,11 @@ class Checkpoint(Struct, frozen=True):
     document is left in an older format.
 
     Attributes:
-        raised_revision: Identifies the upgrade that the conversion belongs to, by the number of the
-            state change in which the acting version rose.
+        raised_revision: The revision of the raise that the conversion belongs to.
         identity: The id of the store's server process, because `cursor` is valid only there.
         cursor: Where the next batch begins.
         older: Whether the current pass has found a document in an older format.
-        converter, incarnation: The name of the node that converts the documents, and the number
-            that it got when it joined.
+        converter, incarnation: The member that converts the documents.
         until_ms: Until this time, no other node gets a batch.
     """
 
@@ -162,8 +160,7 @@ class KnownWriter(Struct, frozen=True):
     """What one part (partition) of the split shared data knows about a member that writes to it.
 
     Attributes:
-        incarnation: The number that the member got when it last joined. Writes must carry this
-            number; 0 means that the member may not write.
+        incarnation: What the member's writes must carry; 0 if it may not write.
         as_of: How recent this knowledge is, as two counters of the cluster's store. The first grows
             with each recovery from lost writes, and the second with each change of the members.
     """
@@ -184,13 +181,8 @@ class RaiseAhead(Struct, frozen=True):
 class StoreState:
     """Everything that the in-memory store holds about one cluster.
 
-    That includes the cluster's versions and master (`record`), its members, its history, the
-    master's lock and the shared data.
-
     Attributes:
-        writers: The members that may write shared data. That data can be split across several
-            stores, and this attribute is set only in a store that holds one such part. Such a store
-            has no `members` of its own to check writes against.
+        writers: The members that may write to a partition, which has no `members` of its own.
     """
 
     record: ClusterRecord | None = None

@@ -42,7 +42,6 @@ class RedisBus:
 
     Args:
         client: The connection, which the node also uses for commands.
-        cluster: The name of the cluster.
         node_id: The name of the node. Without it, messages to a single node are not received.
         ping_s: The silence after which a PING is sent. It should exceed the interval of the
             master's heartbeats.

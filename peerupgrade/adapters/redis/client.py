@@ -33,7 +33,6 @@ class Shared:
     """A connection to the store that several requests use at the same time.
 
     Attributes:
-        client: The client that opened the connection.
         opened_s: When it was opened, by the clock of the event loop.
         requests: The number of requests that use it now.
         used_s: When the last request ended, by `time.monotonic`.
@@ -82,13 +81,9 @@ class StoreClient:
     """Connects to the store's primary server on demand, and again when the connection is lost.
 
     Args:
-        link: Finds the server and opens connections to it.
         timeout_s: The limit for each round trip.
         closes_idle: Whether the connection is closed when no request has used it for a while.
         spares: Returns other clients of the same server, whose open connections may be borrowed.
-
-    Attributes:
-        is_closed: Whether `aclose` was called.
     """
 
     def __init__(

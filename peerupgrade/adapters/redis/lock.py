@@ -79,8 +79,6 @@ class RedisLockServer:
     It implements `ports.LockServer`.
 
     Args:
-        link: Opens connections to the server.
-        cluster: The name of the cluster.
         ttl_s: The duration of the lock, which must be the same on every node.
         is_store: Whether the server is also the store, which broadcasts the master's signs of life
             and the release of the lock.

@@ -177,24 +177,18 @@ class RedisStore:
     """The cluster's store on a Redis or Valkey server. It implements `ports.Store`.
 
     Args:
-        link: Opens connections to the server.
-        cluster: The name of the cluster.
-        min_replicas: The number of replicas that must confirm a durable write. The value 0 means
-            one replica if any is connected, and otherwise none.
+        min_replicas: The number of replicas that must confirm; see `Replicas.least`.
         timeout_s: The limit for each reply.
         wait_ms: The time that the replicas have to confirm.
-        servers: The shared connections, if this object handles only one part of the split shared
-            data. It is None for the cluster's own store.
-        converts: Whether to convert a cluster state that an older release of peerupgrade has stored
-            to today's format.
+        servers: The shared connections of a partition; None for the cluster's own store.
+        converts: Whether to convert what an older release has stored to today's format.
 
     Attributes:
         client: The connection for broadcasts, and for requests about the cluster that do not wait
             for replicas.
         receipts: What this process remembers of the writes of an anonymous store.
         known: The cluster's state as it was last read or broadcast.
-        newest: The cluster state with the latest information on where shared data is stored; None
-            before the first reply.
+        newest: The record with the latest layout; None before the first reply.
     """
 
     def __init__(

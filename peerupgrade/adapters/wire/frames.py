@@ -56,19 +56,10 @@ _ARRAY_BYTES = 4  # a longer array of news has a longer header
 
 
 class Frames:
-    """Wraps outgoing gossip packets in encrypted or checksummed frames, and unwraps incoming ones.
+    """Wraps gossip packets in encrypted or checksummed frames for the network, and unwraps them.
 
-    Gossip packets are those that nodes send to each other directly, to find out which of them are
-    reachable. A frame is the form in which one packet travels over the network.
-
-    Args:
-        cluster: The name of the cluster. Frames of other clusters are refused, even with the same
-            key.
-        keyring: The encryption keys. With them, only encrypted frames are accepted; with None, only
-            plain ones.
-
-    Attributes:
-        keyring: The keys in use, which can be replaced at any time.
+    Frames of other clusters are refused, even with the same key. With a `keyring`, which can be
+    replaced at any time, only encrypted frames are accepted, and otherwise only plain ones.
     """
 
     def __init__(self, cluster: str, keyring: Keyring | None = None) -> None:

@@ -23,11 +23,9 @@ _KEYS_MAX = 16
 
 
 class Key:
-    """One AES-256-GCM key for encrypting the gossip packets that nodes send to each other.
+    """One AES-256-GCM key for gossip.
 
-    Attributes:
-        id: A short hash that identifies the key in encrypted packets without revealing it.
-        name: The id in hexadecimal.
+    Its `id`, whose hexadecimal form is its `name`, is a short hash that does not reveal it.
     """
 
     __slots__ = ("_cipher", "_invalid", "_secret", "id", "name")

@@ -29,12 +29,7 @@ _TURNS = ("turns", "preparing")
 
 
 class _Turns(Struct, frozen=True):
-    """What has changed in a cluster's rollout between two of its states.
-
-    Attributes:
-        given: The new or changed orders, each of which tells one node to prepare or to upgrade.
-        ended: The names of the nodes whose earlier order has ended.
-    """
+    """The turns that were given or changed between two records, and the nodes whose turn ended."""
 
     given: tuple[Turn, ...] = ()
     ended: tuple[str, ...] = ()

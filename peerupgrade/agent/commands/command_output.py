@@ -27,11 +27,7 @@ _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
 
 
 class CommandOutput:
-    """Captures stdout or stderr of a command in a temporary file of limited size.
-
-    Attributes:
-        file: The file to which the command writes.
-    """
+    """Captures stdout or stderr of a command in a temporary file of limited size."""
 
     def __init__(self) -> None:
         self.file = _output_file()

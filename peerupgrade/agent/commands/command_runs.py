@@ -49,12 +49,7 @@ _SHOW_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """The result of a command that has finished.
-
-    Attributes:
-        status: The exit status, or the negated number of the signal that killed the command.
-        output: The end of its output on stdout and stderr.
-    """
+    """A finished command's exit status or negated signal, and the end of all its output."""
 
     status: int
     output: str

@@ -11,11 +11,7 @@ import psutil
 
 
 class ProcessGroup:
-    """The process group of a program that was started in a session of its own.
-
-    Attributes:
-        id: The id of the group, of its session, and of the process that was started.
-    """
+    """The group of a program with a session of its own. Its process and both share one `id`."""
 
     def __init__(self, pid: int) -> None:
         self.id = pid

@@ -33,12 +33,7 @@ _FIRST_BYTES = 256
 
 
 class Call(NamedTuple):
-    """A program that a configured command may run, directly or through a wrapper or script.
-
-    Attributes:
-        argv: The program and its arguments.
-        is_last: Whether every successful run of the command ends by running this program.
-    """
+    """A program that a command may run. It `is_last` if every successful run ends with it."""
 
     argv: Sequence[str]
     is_last: bool

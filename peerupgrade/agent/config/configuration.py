@@ -74,12 +74,7 @@ _PASSWORD = re.compile(r"://[^/@]*:[^/@]+@")
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """An agent's settings, merged from the command line, the environment and the TOML file.
-
-    Attributes:
-        node: The given settings of the node, by name.
-        agent: The settings that only agents have.
-    """
+    """An agent's settings, merged from the command line, the environment and the TOML file."""
 
     node: Mapping[str, Any]
     agent: AgentSettings

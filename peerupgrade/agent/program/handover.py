@@ -60,12 +60,9 @@ class RunningProgram:
     """Describes a program that keeps running while its agent is replaced.
 
     Attributes:
-        pid: The id of the program's process.
         versions: The installed and the lowest supported version of the running release.
         output_fd: The read end of the pipe with the program's output.
-        until_s: When the node's membership expires unless it is renewed (the end of its lease), in
-            seconds since boot, or 0 if it never expires.
-        stop_signal: The signal that asks the program to stop.
+        until_s: The end of the node's lease in seconds since boot, or 0 without a lease.
         sockets: The listening sockets that the agent has given to the program, by address.
         mark: The name with which the program's processes are marked, so that all of them can be
             found. It is empty if an older release of the agent has started the program.
@@ -86,7 +83,6 @@ class Handover:
 
     Attributes:
         listen: The address of the HTTP interface.
-        program: The running program, if there is one.
         store_fd: If the nodes have started their own store, a file descriptor that keeps that store
             running during the replacement; otherwise -1.
         node: The name of the cluster, the name of the node and its state directory, or empty if
@@ -283,7 +279,6 @@ class LeftRunning(msgspec.Struct, frozen=True):
     """The saved description of a running program, by which the next agent finds it after a crash.
 
     Attributes:
-        pid: The id of the program's process.
         created_s: The start time of the process, which distinguishes it from a later one with the
             same id.
         command: A hash of the command, which itself may contain secrets.

@@ -48,10 +48,7 @@ class ProgramRun:
 
     Attributes:
         where: How messages name the program.
-        process: The process that the agent started.
         versions: The installed and the lowest supported version of the running release.
-        output: Copies what the program prints.
-        descendants: Finds all processes of the program.
         sockets: The listening sockets that the agent gave it, or None if it opens its own.
         exited: A task whose result is the exit status.
     """
@@ -158,7 +155,6 @@ class ProgramStarter:
 
     Attributes:
         command: A hash of the command, which itself may contain secrets.
-        stop_signal: The signal that asks the program to stop.
 
     Raises:
         ConfigError: The command is invalid.

@@ -36,11 +36,7 @@ _CHECK_S = 0.5
 
 @dataclass(slots=True)
 class Converter:
-    """Converts shared data to the formats of the acting version, in batches ("shares").
-
-    Attributes:
-        formats: The formats that this program knows, by collection.
-    """
+    """Converts shared data in batches ("shares"), with the `formats` known for each collection."""
 
     timers: Timers
     formats: Mapping[str, tuple[Version, ...]]

@@ -23,9 +23,8 @@ _PAUSE_SHARE = 2.0  # the pause after a request, as a multiple of its duration
 class MoveWatch:
     """The master's progress in redistributing shared data over a new number of partitions.
 
-    Attributes:
-        full: Whether to move the data without the pauses that keep the application fast.
-        not_before_s: When the next request is due, by the node's clock.
+    With `full`, it makes none of the pauses that keep the application fast. `not_before_s` is when
+    the next request is due, by the node's clock.
     """
 
     full: bool = False

@@ -19,15 +19,9 @@ from peerupgrade.errors import ConfigError
 
 
 class CollectionProgress(Struct, frozen=True):
-    """The progress of converting one collection of shared data to a newer format.
+    """The progress of converting one collection to the format `target`, or "" if that is unknown.
 
-    Attributes:
-        target: The format to convert to; "" if no member knows it.
-        view: The store's counts of its documents, such as how many are in each format.
-        total: The number of documents.
-        left: The number of documents still to convert, except those that have failed.
-        remaining_s: The estimated time that is left; None if it is unknown.
-        parts: The names of its parts, one in each partition of the shared data.
+    `left` does not count the documents that have failed. `remaining_s` is an estimate, or None.
     """
 
     collection: str

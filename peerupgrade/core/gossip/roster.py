@@ -35,16 +35,7 @@ def is_present(heartbeat: Heartbeat) -> bool:
 
 @dataclass(slots=True)  # a frozen one takes far longer to create
 class Others(Sequence[str]):
-    """The names of all nodes except one, in sorted order, starting after the omitted name.
-
-    The order wraps around from the last name to the first. Nodes that have failed or left are
-    omitted as well. This is a view, so creating it copies nothing.
-
-    Attributes:
-        present: The sorted names of all nodes that have not failed or left.
-        begin: The index in `present` of the first node of this view.
-        size: The number of nodes in this view.
-    """
+    """A view of `size` names in the sorted ring of present nodes, from the index `begin` on."""
 
     present: tuple[str, ...]
     begin: int
@@ -77,7 +68,6 @@ class Roster:
     """The latest gossiped state, or heartbeat, of each known node.
 
     Attributes:
-        heartbeats: The heartbeats by the name of their node.
         present: The sorted names of the nodes that have not failed or left.
         digest: A hash that is equal on two nodes if they know the same heartbeats of the present
             nodes.

@@ -22,7 +22,6 @@ class Sighting(Struct, frozen=True):
     """What this node knows about one node from gossip.
 
     Attributes:
-        heartbeat: The latest state that was gossiped about the node.
         last_contact_s: The seconds since its last packet; None if there was no direct contact.
         rtt_s: Its average round-trip time; None if that was not measured.
     """
@@ -33,16 +32,7 @@ class Sighting(Struct, frozen=True):
 
 
 class GossipView(Struct, frozen=True):
-    """One node's view of which nodes are reachable, from gossip.
-
-    It includes the node itself once the store has admitted it.
-
-    Attributes:
-        observer: The name of the node whose knowledge this is.
-        address: The `host:port` of its gossip.
-        sightings: What it knows about each node, by name.
-        not_alive: The condition of each node that is not alive.
-    """
+    """What the node `observer` knows by gossip, including itself once it has been admitted."""
 
     observer: str
     address: str

@@ -34,11 +34,7 @@ _ENDING_SHARE = 1 / 6
 
 @dataclass(slots=True)
 class MasterJobs:
-    """Starts and cancels the master jobs of one node.
-
-    Attributes:
-        running: The order that has started the jobs; None once all of them have ended.
-    """
+    """Starts and cancels a node's master jobs. `running` is their order until all have ended."""
 
     running: RunMasterJobs | None = None
     account: JobRuns = field(default_factory=JobRuns)

@@ -64,13 +64,12 @@ class NodeFacts(Struct, frozen=True):
 
     Attributes:
         saved: The state on disk.
-        operating: The version that its program behaves as; None while the node does not serve.
+        operating: Its operating version; None while the node does not serve.
         draining: Whether operations that began before its last switch of versions are still
             running.
         failure: Why the node cannot confirm the acting version, such as an error of a callback.
         health: The health of the program; None if it is not monitored.
-        preparation: The progress of its latest step to get a release ready, such as a download.
-        epoch: The number of the newest master that the node knows of.
+        epoch: The newest epoch that the node knows of.
         switch: The state and the times of its latest switch to a version.
         now_s: The time on the node's clock.
     """
@@ -112,7 +111,6 @@ class Registration:
 
     Attributes:
         registered: Whether the store has this process as a member.
-        member_state: Whether the node serves, waits on standby or is out of service.
         admit_again: Whether the node must be admitted again, for example with other versions.
         has_gone_away: Whether the node was set away after it sent its latest request.
         attached_in: The id of the last verification for which this node sent its saved state.

@@ -45,9 +45,7 @@ class MasterHeartbeat(Struct, frozen=True):
     summary with what they know, and so notice missed broadcasts.
 
     Attributes:
-        epoch: The master's number, which grows with each new master.
-        record_epoch: The newest such number in the store. It also grows when the store is found to
-            have possibly lost writes.
+        record_epoch: The store's newest epoch, which also grows when it may have lost writes.
         revision, members_revision: The store's counts of changes to the cluster record and to the
             members.
         members: The number of members; 0 if it is unknown.

@@ -193,12 +193,7 @@ class ConvertDocuments(Struct, frozen=True):
 
 
 class TurnStepOrder(Struct, frozen=True):
-    """The order to run one step of this node's upgrade, such as drain or install.
-
-    Attributes:
-        progress: The progress of the upgrade, which names the step and the version to install.
-        check_only: Whether to find out if the step has run already, instead of running it.
-    """
+    """The order to run the step in `progress`, or with `check_only` to ask whether it has run."""
 
     progress: TurnProgress
     check_only: bool = False

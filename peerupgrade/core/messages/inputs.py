@@ -163,13 +163,7 @@ class ObservedLatency(Struct, frozen=True):
 
 
 class DocumentsConverted(Struct, frozen=True):
-    """The program has converted a batch of documents of shared data to another format.
-
-    Attributes:
-        done: One result for each document, with an error if it failed.
-        took_s: The time spent in the program's conversion functions.
-        latency: The latency of the program's own requests in the meantime.
-    """
+    """The program has converted a batch in `took_s`, while its own requests had this `latency`."""
 
     call: int
     done: tuple[Conversion, ...]

@@ -40,7 +40,6 @@ class Heartbeat(Struct, frozen=True):
     """The state of one node, as nodes pass it on to each other directly (gossip).
 
     Attributes:
-        incarnation: The number that the store assigned when it admitted this start of the node.
         number: Grows each time the node publishes a new state.
         installed: The installed version as text, because gossip does not compare versions.
         lowest: The lowest supported version.
@@ -100,12 +99,7 @@ class Digest(Struct, frozen=True):
 
 
 class Ping(Struct, frozen=True):
-    """A gossip packet that asks a node to prove with an `Ack` that it is alive.
-
-    Attributes:
-        target: The node that should answer; any other node at this address ignores the ping.
-        address: Where to send the answer.
-    """
+    """Asks `target` to send an `Ack` to `address`. Any other node that receives it ignores it."""
 
     sender: str
     digest: Digest

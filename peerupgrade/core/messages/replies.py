@@ -131,10 +131,7 @@ class Fenced(Struct, frozen=True):
 class Failed(Struct, frozen=True):
     """There was no usable reply, so the request may or may not have been carried out.
 
-    Attributes:
-        reason: What went wrong.
-        hint: How to fix it.
-        refused: Whether the server answered but refused to work, for example because it is full.
+    It was `refused` if the server answered but would not work, for example because it is full.
     """
 
     reason: str
@@ -205,9 +202,7 @@ class Scattered(Struct, frozen=True):
 class Fetched(Struct, frozen=True):
     """The requested documents of shared data in the order of their keys; None for a missing one.
 
-    Attributes:
-        expired: The indexes of missing documents that the store still has, because they were
-            deleted or have expired a short time ago.
+    `expired` has the indexes of those that the store still keeps after their deletion or expiry.
     """
 
     documents: tuple[StoredDocument | None, ...]
@@ -282,14 +277,9 @@ class NothingToConvert(Struct, frozen=True):
 
 
 class Audited(Struct, frozen=True):
-    """The result of scanning some documents of a collection for older formats.
+    """The reply to an `Audit`, which has found `older` documents in other formats.
 
-    The master scans the shared data after an upgrade, to prove that all of it is converted.
-
-    Attributes:
-        ended: Whether a complete scan has found no document in any format but the one to convert
-            to.
-        older: The number of documents in other formats that this request has found.
+    It has `ended` once a complete scan has found none.
     """
 
     ended: bool

@@ -164,8 +164,7 @@ class Exclude(Struct, frozen=True):
     Attributes:
         incarnation: The number of the registration to remove. The request does nothing if the node
             has registered again.
-        token, epoch: The token of the master's lock and the master's number, which prove that the
-            sender is the current master. An operator leaves them empty.
+        token, epoch: Prove that the sender is the current master. An operator leaves them empty.
         lease_until_ms: The end of the lease as the master knows it. The member stays if it has
             renewed its lease since.
     """
@@ -181,13 +180,7 @@ class Exclude(Struct, frozen=True):
 
 
 class SetHold(Struct, frozen=True):
-    """Keep the acting version from rising, or pause the conversion of shared data.
-
-    All operators can see who did so (`by`) and why (`reason`).
-
-    Attributes:
-        kind: "hold" holds the acting version, "pause" pauses the conversion of shared data.
-    """
+    """Hold the acting version, or with the `kind` "pause", pause the conversion of shared data."""
 
     by: str
     reason: str
@@ -204,12 +197,9 @@ class ReleaseHold(Struct, frozen=True):
 
 
 class SetRollout(Struct, frozen=True):
-    """Start or change a rollout, unless the record has changed since the operator's decision.
+    """Start or change a rollout, if the record still has the `revision` that the operator saw.
 
-    Attributes:
-        revision: The revision of the cluster record that the decision was made from.
-        rollout: The new state of the rollout.
-        kind, by, reason: The kind of change, its author and its reason, for the cluster's history.
+    `kind`, `by` and `reason` go into the cluster's history.
     """
 
     revision: int
@@ -266,9 +256,7 @@ class TakeSlot(Struct, frozen=True):
     """Ask for a slot.
 
     Attributes:
-        budget: How many members may be down at the same time.
-        token, epoch: The token of the master's lock and the master's number, which prove that the
-            sender is the current master. An operator leaves them empty.
+        token, epoch: Prove that the sender is the current master. An operator leaves them empty.
         revision: The revision of the cluster record that the master decided from.
         others: More members to take down. The permission is granted for all of them, or for none.
     """
@@ -352,15 +340,7 @@ class Commit(Struct, frozen=True):
 
 
 class SaveHook(Struct, frozen=True):
-    """Save the progress of a hook.
-
-    Attributes:
-        checkpoint: Where the hook continues, as JSON that only the hook understands.
-        done, total: Its progress, in units that the hook chooses.
-        number: Grows with each save, so that the store can refuse a late one.
-        finished: Whether the hook has succeeded.
-        failure: Why it failed.
-    """
+    """Save the progress of a hook; see `HookState` for the fields."""
 
     token: str
     epoch: int
@@ -405,11 +385,9 @@ class Fence(Struct, frozen=True):
 
     Attributes:
         identity: Identifies the partition's server process, as it was before the record was read.
-        record: The cluster record, as read from the cluster's own store.
         writer: A member that wants to write, or must no longer do so; "" for none.
         incarnation: The number of the writer's registration; 0 if it is no longer a member.
-        members_revision: The store's count of changes to members, when it was asked about the
-            writer.
+        members_revision: That of the store when it was asked about the writer.
     """
 
     identity: str
@@ -470,7 +448,6 @@ class StoredDocument(Struct, frozen=True):
         format: The version that introduced its format, as text. It is compared for equality only.
         stamp: A number that changes whenever an application writes the document. Converting the
             document to a newer format does not change it.
-        payload: The encoded document.
         expires_at_ms: When it expires, by the store's clock; 0 if it never does.
     """
 
@@ -481,12 +458,7 @@ class StoredDocument(Struct, frozen=True):
 
 
 class Put(Struct, frozen=True):
-    """Write one document of shared data.
-
-    Attributes:
-        expect: The stamp that the document must have now; a stamp is a number that changes with
-            each write. With 0 the document must not exist, and with None there is no condition.
-    """
+    """Write one document if it has the stamp `expect`: 0 if it must not exist, or None for any."""
 
     key: str
     format: str
@@ -519,12 +491,9 @@ class Fetch(Struct, frozen=True):
 
 
 class Scan(Struct, frozen=True):
-    """Read about `count` documents of a collection of shared data, from a cursor on.
+    """Read about `count` documents from a cursor on, where "0" is the start.
 
-    The cursor "0" is the start, and each reply has the next one.
-
-    Attributes:
-        expired: Whether expired documents are returned, too.
+    With `expired`, expired documents are returned, too.
     """
 
     collection: str
@@ -539,7 +508,7 @@ class Import(Struct, frozen=True):
     The partition ignores the copy of any key that it already knows, because its entry may be newer.
 
     Attributes:
-        layout: The number that identifies the new division of the data into partitions.
+        layout: The number of the new layout.
         documents: Each key with its document, or with None if the old partition does not have it.
     """
 
@@ -556,12 +525,7 @@ class Remove(Struct, frozen=True):
 
 
 class MoveDocuments(Struct, frozen=True):
-    """Move shared data to its new partitions, about `count` documents from each of the `parts`.
-
-    Attributes:
-        parts: The names of pieces of collections in the old partitions, each with the cursor at
-            which to continue.
-    """
+    """Move about `count` documents from each old part to the new partitions, from its cursor on."""
 
     parts: tuple[tuple[str, str], ...]
     count: int
@@ -615,13 +579,9 @@ class Audit(Struct, frozen=True):
 
 
 class Resolve(Struct, frozen=True):
-    """Apply an operator's decision about shared documents that failed to convert to a new format.
+    """Apply an operator's `action` to one parked document, or with "" as `key` to all of them.
 
-    With "" as `key`, it applies to all of them.
-
-    Attributes:
-        action: "retry" converts them again, "skip" sets them aside unconverted, "delete" deletes
-            them.
+    It is "retry", "delete", or "skip", which sets them aside unconverted.
     """
 
     collection: str

@@ -20,8 +20,6 @@ class Parked(Struct, frozen=True):
 class CollectionView(Struct, frozen=True):
     """The store's counters for one collection of shared data, without the documents themselves.
 
-    After an upgrade, the nodes convert its documents to the formats of the new acting version.
-
     Attributes:
         counts: The number of documents in each format.
         parked: The documents that could not be converted, by key.

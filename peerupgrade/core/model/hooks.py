@@ -40,8 +40,6 @@ class HookState(Struct, frozen=True):
     """The progress of a hook.
 
     Attributes:
-        phase, version: Whether the hook runs before or after the acting version rises, and for
-            which version.
         checkpoint: Where the hook continues, as JSON that only the hook understands.
         done, total: The progress, in units that the hook chooses. A total of 0 means unknown.
         finished: Whether the hook has succeeded or was skipped, after which it never runs again.

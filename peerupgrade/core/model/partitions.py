@@ -22,8 +22,7 @@ class Layout(Struct, frozen=True):
     """How the shared data is divided into partitions, each of which can be on its own server.
 
     Attributes:
-        number: Grows with each change, so that no two divisions of the data use the same keys in a
-            server.
+        number: Grows with each change, so that no two layouts use the same keys in a server.
         partitions: The number of partitions. If it is 1 and has never changed, the data is in the
             cluster's own store.
         generation: The id of the cluster that owns the partitions. It is "" until the number of

@@ -65,7 +65,6 @@ class Downgrade(Struct, frozen=True):
 
     Attributes:
         version: The acting version to return to.
-        by, reason, at_ms: The author, reason and time of the request.
         formats: The formats of shared data that the older version can read. Only formats that are
             in use or known to a member are listed.
         formats_enforced: Whether writes in other formats are refused. The master sets it after it
@@ -159,7 +158,6 @@ class Repartition(Struct, frozen=True):
 
     Attributes:
         before, to: The old and the new number of partitions.
-        by, reason, at_ms: The author, reason and time of the request.
         revision: The revision of the cluster record that announced the change. Every serving member
             must acknowledge that revision before any data moves.
     """

@@ -53,7 +53,6 @@ class TurnProgress(Struct, frozen=True):
         turn: The id of the turn.
         version: The version to install.
         before: The version that was installed before.
-        step, state: The current step and its state.
         attempt: Begins at 1. It grows with each retry of a failed step, and when the node begins to
             return to the last good release.
         note: The output of the step, or why it failed.
@@ -200,9 +199,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
 
     Attributes:
         version: The version to install on every member.
-        turns: The node upgrades that are in progress.
-        preparing: The orders for members that are getting the release ready, or have failed to.
-            These members keep serving.
+        preparing: The preparations that run or have failed. Their members keep serving.
         prepare_only: Whether the rollout ends once every member has prepared.
         stages_done: How many stages are over.
         on_probation: Whether all members have the version, and only its probation is left.

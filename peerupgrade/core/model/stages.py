@@ -22,11 +22,7 @@ _STAGES_MAX = 20
 class RolloutStage(NamedTuple):
     """One stage of a rollout: how many members it upgrades, and how long it waits then.
 
-    Attributes:
-        size: The number of members, or their percentage.
-        is_share: Whether `size` is a percentage.
-        wait_ms: How long these members must run. With None, the rollout waits until an operator
-            resumes it.
+    With `is_share`, `size` is a percentage. A `wait_ms` of None waits for an operator.
     """
 
     size: int

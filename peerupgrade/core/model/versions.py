@@ -73,13 +73,10 @@ class Version:
 
 
 class Behaviour(NamedTuple):
-    """The versions that determine what a node's program may write and send.
+    """The version that a node's program behaves as, and the one on probation, if any.
 
-    Attributes:
-        version: The version that the program behaves as, normally the acting version.
-        provisional: The next version during a trial period before the acting version rises
-            ("probation"), and otherwise None. The program may then use those new features that
-            store nothing, so that they can still be taken back.
+    The program may use those features of the `provisional` version that store nothing, so that they
+    can still be taken back.
     """
 
     version: Version

@@ -20,7 +20,6 @@ class PlannedNode(Struct, frozen=True):
     """One member in the plan of an upgrade.
 
     Attributes:
-        is_master: Whether it is master now.
         hands_over: Whether it passes the role of master to another node before it is taken down.
         slot_by: Who holds its slot; "" if nobody does.
     """

@@ -15,12 +15,9 @@ from peerupgrade.errors import RefusedError
 
 
 class Deployment(Struct, frozen=True):
-    """The prediction of whether a node with a given version could join the cluster now.
+    """The predicted admission of a new node with some version, and of a member that gets it.
 
-    Attributes:
-        newcomer: Whether a new node would be admitted, and in which state.
-        member: The same for a member that is upgraded to the version.
-        refusal: The error for a new node; None if it would be admitted.
+    `refusal` is the error for the new node, if any.
     """
 
     newcomer: Admission

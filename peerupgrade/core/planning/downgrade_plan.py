@@ -36,7 +36,6 @@ class DowngradePlan(Struct, frozen=True):
     """The prediction of what returning the cluster to an older release would do.
 
     Attributes:
-        obstacles: Everything that forbids the downgrade.
         order: The members that get the older version, first to last.
         warnings: Warnings about missing safeguards, such as health checks.
         waits_for: The members that are down, and without which it cannot end.

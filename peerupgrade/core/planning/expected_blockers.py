@@ -51,12 +51,8 @@ _NO_TURN = (rollout_reasons.member_down.code, rollout_reasons.unhealthy_before.c
 class IntermediateVersion(Struct, frozen=True):
     """A version that the cluster must reach first, because the upgrade skips too many versions.
 
-    The planned release does not support the current acting version.
-
-    Attributes:
-        at_least: The oldest version that the planned release supports.
-        below: The planned version.
-        must_support: The oldest version in use, which the intermediate one has to support.
+    It is `at_least` the planned release's lowest supported version, and `below` that release. It
+    `must_support` the oldest version in use.
     """
 
     at_least: Version

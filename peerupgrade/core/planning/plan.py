@@ -47,10 +47,8 @@ class Plan(Struct, frozen=True):
     """The plan of an upgrade: what it would do, and what would block it.
 
     Attributes:
-        version: The planned version.
         lowest: The lowest version that it supports; None if that is unknown.
-        acting, data: The acting version, and the oldest version whose formats shared data may have.
-            Both are None before the cluster has formed.
+        acting, data: The acting and the data version; None before the cluster has formed.
         intermediate: A version that the cluster must reach first, if there is one.
         order: The members to upgrade, first to last.
         batches: The same members in the groups that are taken down together; empty without a
@@ -63,7 +61,6 @@ class Plan(Struct, frozen=True):
         done: The members that have the version or a newer one.
         skipped: The members that would be left out.
         zones: How many members each zone has, and how many serve or may be down, sorted by name.
-        hold: An operator's order that keeps the acting version from rising, if there is one.
         steps: The hooks that would run, as far as members have announced them.
         conversions: The conversion to new formats of each non-empty collection of shared data.
         current_blockers: What blocks the upgrade in progress.

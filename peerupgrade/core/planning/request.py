@@ -19,9 +19,7 @@ class PlanRequest(Struct, frozen=True):
     Attributes:
         lowest: The lowest version that the planned release supports. With None, it is taken from
             the members that have the release.
-        skip: The members to leave out.
         current_blockers: What blocks the upgrade in progress.
-        liveness: Which members are alive.
         rehearsals: The results of trial conversions of shared data.
         failing: The blockers for upgrade commands, such as install, that the planning node cannot
             run.

@@ -179,8 +179,7 @@ class MasterKnowledge(Struct, frozen=True):
         hooks_done: The hooks that have succeeded since this node became master.
         data_read: Whether the snapshot's counters of shared data were read after all members had
             confirmed the acting version.
-        audited: The collections of shared data that the master has since scanned completely,
-            without finding a document in an older format.
+        audited: The collections in which a complete scan has since found no older document.
         data_durable: Whether the replicas have everything that was written until the end of these
             scans.
         moved: Whether all documents have been moved out of the old partitions, while the number of

@@ -88,7 +88,6 @@ class Blocker(Struct, frozen=True, gc=False):
     """A reason why an upgrade has not finished, with its evidence and what to do.
 
     Attributes:
-        code: The kind of the blocker.
         subject: The member, collection or document that it concerns; "" for the cluster.
         since_ms: When it began, by the store's clock.
         evidence: What is the case, as a clause.

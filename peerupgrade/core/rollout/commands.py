@@ -179,10 +179,8 @@ class RetryNode(Struct, frozen=True):
 class SkipNode(Struct, frozen=True):
     """The command to leave a node out of the rollout, so that it keeps its version.
 
-    If the node is already down for its upgrade, it returns to service with the version that it has.
-
-    Attributes:
-        now: Whether to interrupt the running step instead of waiting for its end.
+    A node in its turn returns to service with the version that it has. With `now`, its running step
+    is interrupted.
     """
 
     node: str

@@ -29,9 +29,7 @@ _COMPARED = 3  # nodes without the new version that are measured, too
 class Judgement:
     """Measures values such as error rates after this node's upgrade, and judges its health.
 
-    Attributes:
-        others: A function that returns the names of the nodes that respond and have another
-            version, for comparison.
+    `others` returns the nodes that respond and have another version, for comparison.
     """
 
     checks: Collection[Check]

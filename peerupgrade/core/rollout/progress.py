@@ -30,12 +30,9 @@ from peerupgrade.core.rollout.turns import turn_progress
 
 
 class MemberProgress(Struct, frozen=True):
-    """How far one member is in a rollout.
+    """How far one member is in a rollout: "done", "skipped", "waiting" or "in_progress".
 
-    Attributes:
-        state: "done", "skipped", "waiting" or "in_progress".
-        turn_progress: The progress of the member's upgrade. Until the upgrade begins, it is the
-            progress of getting the release ready.
+    Until its turn begins, `turn_progress` is that of its preparation.
     """
 
     member: Member

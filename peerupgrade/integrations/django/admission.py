@@ -18,11 +18,7 @@ _UNDEFINED = ("42P01", "42703")  # the errors of PostgreSQL for a missing table 
 
 
 def check_models(database: str) -> None:
-    """Check the models of each app that has other migrations than the database has.
-
-    Raises:
-        RefusedError: A model cannot read or insert its rows.
-    """
+    """Raise `RefusedError` if an app with other migrations cannot read or insert its rows."""
     connection = connections[database]
     history = History(connection)
     later = dict(sorted(history.unknown()))

@@ -148,9 +148,7 @@ class History(MigrationLoader):
     def finish(self, operations: Sequence[Postponed], on_start: Callable[[Any], None]) -> None:
         """Run waiting operations of one migration, in a transaction if the migration is atomic.
 
-        Args:
-            operations: The operations, in order.
-            on_start: Is called with the migration before the database is touched.
+        `on_start` is called with the migration before the database is touched.
         """
         connection, migration = self.connection, operations[0].migration
         final = self._final = self._final or self.state(is_final=True)

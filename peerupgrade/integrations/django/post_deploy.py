@@ -100,11 +100,7 @@ class PostDeploy:
         return None
 
     async def prepare(self, acting: Version | None) -> None:
-        """Refuse a release whose models do not fit the database, whatever the acting version is.
-
-        Raises:
-            RefusedError: The database lacks something that this release needs.
-        """
+        """Raise `RefusedError` if the models do not fit the database, at any acting version."""
         if self._node.settings.standalone:
             return
         try:

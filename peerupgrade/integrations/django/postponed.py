@@ -142,13 +142,9 @@ class Postponed(Operation):
         steps.database_backwards(app_label, editor, after, before)
 
     def finish(self, editor: Any, before: Any, after: Any, final: Any) -> None:
-        """Run the operation.
+        """Run the operation, which leads from the state `before` to `after`.
 
-        Args:
-            editor: Django's schema editor.
-            before: The present state.
-            after: The state in which this operation is done.
-            final: The state in which all waiting operations are done.
+        In the state `final`, all waiting operations are done.
         """
         if self.is_not_null:
             if self.is_overruled(final):

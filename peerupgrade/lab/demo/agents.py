@@ -117,11 +117,7 @@ class DemoNode:
         }
 
     def check(self) -> None:
-        """Check that the agent still runs.
-
-        Raises:
-            DemoError: The agent has ended unexpectedly.
-        """
+        """Raise `DemoError` if the agent has ended unexpectedly."""
         status = self.agent.returncode
         if status is not None and not self.is_killed:
             log = (self.home / "log").read_text(encoding="utf-8", errors="replace").splitlines()
@@ -188,11 +184,7 @@ class DemoCluster:
         await self._processes.end(grace_s=_STOP_S)
 
     def client(self) -> Client:
-        """Make a client for any running agent.
-
-        Raises:
-            DemoError: No agent is running.
-        """
+        """Make a client for any running agent, or raise `DemoError`."""
         alive = {node.name for node in self.nodes if not node.is_killed}
         for running in find():
             if running.cluster == self.name and running.name in alive:
@@ -209,11 +201,7 @@ class DemoCluster:
         return available[next(self._turns) % len(available)]
 
     async def until(self, reached: Callable[[], bool], what: str, within_s: float = 60.0) -> None:
-        """Poll until `reached()` is true; `what` describes that condition in the error.
-
-        Raises:
-            DemoError: It took longer than `within_s`, or an agent has ended.
-        """
+        """Poll until `reached()`; raise `DemoError` after `within_s`, or if an agent has ended."""
         deadline_s = time.monotonic() + within_s
         while not reached():
             for node in self.nodes:
@@ -224,11 +212,7 @@ class DemoCluster:
             await asyncio.sleep(_POLL_S)
 
     async def watch(self) -> None:
-        """Poll the demo's services and its cluster, until cancelled.
-
-        This keeps up to date which services are ready, each node's member entry, the master, and
-        the reasons why the upgrade waits.
-        """
+        """Keep the nodes' readiness and entries, the master and the blockers up to date."""
         while True:
             await asyncio.gather(*map(self._probe, self.nodes))
             try:

@@ -57,12 +57,7 @@ class LoadGenerator:
             await asyncio.sleep(_PAUSE_S)
 
     async def verify(self) -> tuple[int, int]:
-        """Read every note through every node.
-
-        Returns:
-            The number of notes that have their last acknowledged value on every node, and how many
-            of them are stored in the new format.
-        """
+        """Count the notes whose last value all nodes read, and those that have the new format."""
         formats = [
             {await self._read(node, note) for node in self._cluster.nodes} for note in self.notes
         ]

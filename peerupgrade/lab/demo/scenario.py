@@ -44,10 +44,7 @@ class DemoOptions:
 
 
 async def run_demo(options: DemoOptions) -> int:
-    """Run the demo, which upgrades a small cluster on this machine, and return the exit code.
-
-    The code is 0 only if all checks of the demo have passed.
-    """
+    """Upgrade a small cluster on this machine, and return 0 only if all checks have passed."""
     async with AsyncExitStack() as stack:  # interruptions only cancel `work`, never the cleanup
         demo = _Demo(options)
         work = asyncio.create_task(demo.run(stack))
@@ -155,10 +152,7 @@ class _Demo:
             node.undrain()
 
     async def _kill_master(self) -> None:
-        """Kill the agent of the demo node where the master runs, once the upgrade has begun.
-
-        The agent is started again after another node has become master.
-        """
+        """Kill the master's agent in the upgrade, and start it again once there is a new master."""
         cluster, say = self._cluster, self._screen.say
         async for event in cluster.client().events():
             if event.event == "upgrade began":

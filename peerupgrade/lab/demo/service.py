@@ -34,10 +34,7 @@ def member_name(node: str) -> str:
 
 
 def member_names(node: str) -> tuple[str, str]:
-    """Return the names of the two cluster members that make up one demo node.
-
-    The first is the agent, and the second is the node that is embedded in the web service.
-    """
+    """Return the names of a demo node's two members: its agent and its embedded node."""
     return node, member_name(node)
 
 

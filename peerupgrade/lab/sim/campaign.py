@@ -20,17 +20,7 @@ _POLL_S = 0.2
 
 @dataclass(slots=True)
 class Campaign:
-    """The summed results of many simulations, each with its own random seed.
-
-    Attributes:
-        took_s: The seconds of real time that the simulations took.
-        fired: How often each fault happened.
-        sprung: How often a node was made to fail at each crash point, which is the moment just
-            before or after an action such as a write to disk.
-        exercised: For each invariant (a safety rule that must always hold), the number of
-            situations in which it could have broken.
-        followed: The pairs of a state and the advice that was followed from it.
-    """
+    """The sum of many `SeedResult`s, and the seconds of real time that they took."""
 
     seeds: int = 0
     events: int = 0

@@ -55,7 +55,6 @@ class SimStore:
     """A simulated Redis server that acts as the store, with a second copy of its data that lags.
 
     Attributes:
-        state: The data of the server.
         copy: The data that survives a failover or an unclean restart.
         full: Whether the server is out of memory, and refuses writes.
         refuses_writes_from_s: When it starts to refuse writes because its replica is gone, as with

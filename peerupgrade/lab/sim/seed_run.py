@@ -44,8 +44,7 @@ class SeedResult:
         problem: The invariant that was broken, or why the upgrade did not finish after the faults
             had ended; otherwise "".
         fired: How often each fault happened.
-        sprung: How often a node was made to fail at each crash point, which is the moment just
-            before or after an action such as a write to disk.
+        sprung: How often a node was made to fail at each crash point.
         exercised: How often each invariant could have broken.
         followed: The blockers of each state from which advice was followed, with the one that gave
             the advice, and the act.

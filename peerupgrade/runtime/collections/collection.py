@@ -91,10 +91,8 @@ class Access:
 
     Attributes:
         call: Sends a request to the store. It fails before the node was started.
-        current_writer: Returns the identity that the node's writes must carry, and the version that
-            the node behaves as; None if it may not write. The store uses that identity to refuse an
-            outdated writer. It fails before the node was started.
-        latency: Records the latency of the requests.
+        current_writer: Returns the `Origin` of the node's writes and its operating version; None if
+            it may not write. It fails before the node was started.
         parse: Parses a version by the cluster's rules for versions, such as PEP 440.
         keeps_types: Tells whether all members can read values that are stored with their types,
             such as dates.
@@ -286,10 +284,7 @@ class Collection:
         return WriteBatch(self)
 
     async def write(self, changes: Sequence[_Change]) -> tuple[int, ...]:
-        """Apply the changes of a batch atomically, and return each document's new stamp.
-
-        A stamp is a number that changes with every write of the document.
-        """
+        """Apply the changes of a batch atomically, and return each document's new stamp."""
         if len(changes) > _CHANGES_MAX:
             raise DataError(
                 f"a batch for {self.name!r} has {len(changes):,} changes, but at most"
@@ -379,10 +374,7 @@ class Collection:
                 self._warn_of_types("Once the last node has a peerupgrade with protocol level 3")
 
     def announce_types(self) -> None:
-        """Log that values such as dates are now read back with their types, not as strings.
-
-        Nothing is logged if the program has chosen to store this collection's values without types.
-        """
+        """Log that values such as dates now keep their types, unless the collection is plain."""
         if not self.formats.is_plain:
             self._warn_of_types(
                 "Every node now has a peerupgrade with protocol level 3. From now on"

@@ -33,10 +33,7 @@ def _unchanged(value: Any) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """One data format of a collection, with the functions that convert values.
-
-    `upgrade` converts a value from the previous format, and `downgrade` converts it back.
-    """
+    """A collection's format, with an `upgrade` from the previous one and a `downgrade` to it."""
 
     version: Version
     encode: Codec
@@ -109,14 +106,7 @@ class Formats:
         return tuple(fmt.version for fmt in self._formats)
 
     def written_at(self, operating: Version) -> str:
-        """Return the format that a node writes while it behaves as the version `operating`.
-
-        That is the newest format that is not newer than `operating`. It is returned as the version
-        that introduced it.
-
-        Raises:
-            DataError: No registered format is old enough.
-        """
+        """Return the newest format that is not newer than `operating`, or raise `DataError`."""
         fitting = [fmt for fmt in self._formats if fmt.version <= operating]
         if not fitting:
             raise DataError(
@@ -127,12 +117,9 @@ class Formats:
 
     @boundary()
     def encode(self, value: Any, given: str | None, wanted: str) -> bytes:
-        """Convert a value from the format `given` to `wanted`, and encode it for storage.
+        """Encode a value of the format `given`, by default the newest, in the format `wanted`.
 
-        If `given` is None, the value has the newest format.
-
-        Raises:
-            DataError: A format in between has no downgrade, or msgpack cannot represent the value.
+        A missing downgrade, or a value that msgpack cannot represent, raises `DataError`.
         """
         begin = len(self._formats) - 1 if given is None else self._index(given)
         end = self._index(wanted)
@@ -163,19 +150,11 @@ class Formats:
             ) from error
 
     def decode(self, document: StoredDocument) -> Any:
-        """Decode a stored document, and upgrade its value to the newest format.
-
-        Raises:
-            DataError: The format is not registered, or the payload is invalid.
-        """
+        """Decode a stored document and upgrade it to the newest format, or raise `DataError`."""
         return self._decode(document, len(self._formats) - 1)
 
     def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
-        """Convert a stored document to the newer format `target`, without writing it.
-
-        The result has the encoded value in its field `payload`. If the conversion fails, nothing is
-        raised, and the result has the reason in its field `error`.
-        """
+        """Convert a document to `target` without writing it. A failure is part of the result."""
         try:
             end = self._index(target)
             value = self._decode(document, end)
@@ -197,11 +176,7 @@ class Formats:
         return all(fmt.downgrade is not None for fmt in between)
 
     def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
-        """Check that converting a document back to its older format restores the original.
-
-        `older` is the original document, and `newer` is the result of its conversion. Return "" if
-        the original is restored, and otherwise a description of the problem.
-        """
+        """Describe why converting `newer` back does not restore `older`; "" if it does."""
         try:
             value = self._decode(newer, self._index(newer.format))
             payload = self.encode(value, newer.format, older.format)
@@ -266,11 +241,8 @@ class Formats:
     def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
         """Describe how a written value will differ when it is read back; "" if it will not.
 
-        Args:
-            value: The value as the program gave it.
-            payload: The value as it is stored.
-            given: The format of `value`; None means the newest one.
-            stored: The format of `payload`.
+        `value` has the format `given`, by default the newest, and `payload` has the format
+        `stored`.
         """
         begin = len(self._formats) - 1 if given is None else self._index(given)
         try:

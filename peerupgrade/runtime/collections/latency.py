@@ -26,10 +26,7 @@ class LatencyMeter:
         self._recent.append(seconds)
 
     def take(self) -> ObservedLatency:
-        """Return the 95th percentile of the latencies since the last call, and its normal level.
-
-        The normal level is the one that was measured while no data was being converted.
-        """
+        """Return the 95th percentile of the latencies since the last call, and the baseline."""
         recent_s = _p95(self._recent)
         self._recent.clear()
         return ObservedLatency(recent_s, self._baseline_s)

@@ -64,19 +64,12 @@ def encode(value: Any, *, keeps_types: bool) -> bytes:
 
 
 def decode(payload: bytes) -> Any:
-    """Decode a msgpack value, and restore extended types such as dates and tuples.
-
-    Raises:
-        msgspec.MsgspecError: The payload is not valid msgpack.
-    """
+    """Decode a value with its extended types, such as dates, or raise `msgspec.MsgspecError`."""
     return msgspec.msgpack.decode(payload, ext_hook=_unmarked)
 
 
 def plain(value: Any) -> Any:
-    """Return a value as it would be read back if it were stored without its type.
-
-    A date becomes a string, for example.
-    """
+    """Return a value as it would be read back if it were stored without its type."""
     try:
         return decode(encode(value, keeps_types=False))
     except OverflowError:  # an integer of more than 64 bits, which was stored with its type

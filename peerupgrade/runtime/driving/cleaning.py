@@ -18,10 +18,7 @@ _TEXTS = ("error", "note", "how")
 
 
 def without_secrets(event: Input) -> Input:
-    """Mask the secrets in the error texts and notes of an input for the node's decision logic.
-
-    Every input passes through here, so that the decision logic never stores or reports a secret.
-    """
+    """Mask the secrets in an input's texts, so that the core never stores or reports one."""
     if isinstance(event, StoreReplied):
         reply = event.reply
         if isinstance(reply, Failed):

@@ -18,10 +18,7 @@ class Writer(Protocol):
     """The interface through which a node runs the writes that save its state on disk."""
 
     def submit(self, write: Write, report: Report) -> None:
-        """Queue a disk write and return at once.
-
-        Afterwards `report` is called in this event loop, with the write's exception or None.
-        """
+        """Queue a disk write. This event loop later calls `report` with its exception or None."""
         ...
 
     def close(self) -> None:

@@ -56,9 +56,6 @@ _UNANSWERED = LockReply(granted=False, answered=False)
 class Ports:
     """Everything through which one node reaches the outside: its connections, disk and clock.
 
-    The master is elected by means of a lock on one or more servers, of which the store is the
-    first.
-
     Attributes:
         is_new_cluster: Whether it is certain that no node has saved state for this cluster.
         is_store_intact: Whether the nodes run the store themselves, and it was last shut down
@@ -158,10 +155,7 @@ class Driver:
         self._ports.writer.close()
 
     def feed(self, event: inputs.Input) -> None:
-        """Give the node's decision logic one input, and perform the actions that it asks for.
-
-        A call from another thread only schedules that in the node's event loop.
-        """
+        """Give the core an input and perform its effects; another thread only schedules that."""
         if self.stopped.is_set():
             return
         if running_loop() is not self._loop:

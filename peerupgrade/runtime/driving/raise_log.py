@@ -37,10 +37,7 @@ class RaiseLog:
         self._watch = RaiseWatch()
 
     def receive(self, now_s: float, message: Broadcast) -> None:
-        """Note when a message from the store arrived, to time a rise of the acting version.
-
-        If the message shows that the rise is complete, save the timings in the store.
-        """
+        """Note when a broadcast arrived, and save the timings once it completes a raise."""
         if isinstance(message, RecordChanged):
             completed = self._watch.record_changed(now_s, message.record)
             if completed is not None:
@@ -63,11 +60,7 @@ class RaiseLog:
 
 
 async def read_raises(store: Store) -> list[RaiseTimeline]:
-    """Return the timings of the latest rises of the acting version, newest first.
-
-    Raises:
-        UnavailableError: The store does not answer.
-    """
+    """Return the timings of the latest raises, newest first, or raise `UnavailableError`."""
     kept = await store.read_notes(BOOK)
     newest_first = sorted(kept, key=int, reverse=True)
     return [msgspec.json.decode(kept[revision], type=RaiseTimeline) for revision in newest_first]

@@ -86,12 +86,7 @@ class Children:
 
 
 class Parent:
-    """A child's side.
-
-    Args:
-        file: The file of the parent.
-        known: The parent's gate state at the fork.
-    """
+    """A child's side, made from its parent's file and the gate state `known` at the fork."""
 
     def __init__(self, file: SharedFile, known: GateState) -> None:
         self._file, self._known = file, known

@@ -62,11 +62,7 @@ def is_before_uwsgi_fork() -> bool:
 
 
 def check_uwsgi(*, ephemeral: bool) -> None:
-    """Refuse the modes of uWSGI in which a node cannot run in a thread.
-
-    Raises:
-        ConfigError: uWSGI needs another option, which the hint names.
-    """
+    """Raise `ConfigError` in the modes of uWSGI in which a node cannot run in a thread."""
     uwsgi = _uwsgi()
     if uwsgi is not None and not uwsgi.has_threads:
         raise ConfigError(

@@ -34,11 +34,7 @@ _REASON_CHARS_MAX = 500
 async def read_contraction_limits(
     connected: ConnectedNode, database: Database
 ) -> ContractionLimits:
-    """Ask the store what may be removed from a database now.
-
-    Raises:
-        UnavailableError: The store does not answer, or has no cluster.
-    """
+    """Ask the store what may be removed from a database now, or raise `UnavailableError`."""
     reply = await connected.ports.store.call(ReadSnapshot())
     if not isinstance(reply, SnapshotRead) or not is_formed(reply.snapshot):
         raise UnavailableError("the store does not say which contractions may run")

@@ -130,11 +130,7 @@ class Gatekeeper:
         return None if operation is None else (guards, operation)
 
     def begin(self, name: str) -> tuple[Guards, Operation]:
-        """Begin an operation, and return it with the object that must end it.
-
-        Raises:
-            SuspendedError: The node may not serve.
-        """
+        """Return a new operation and the object that must end it, or raise `SuspendedError`."""
         process = self._process
         guards, self._declared.startup.has_asked = process.lifetime.guards, True
         while True:

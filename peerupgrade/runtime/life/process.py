@@ -235,11 +235,7 @@ class Process:
             self._start_thread(joins_wait=not (is_gate and is_told))
 
     def connected(self) -> ConnectedNode:
-        """Return the connections of this process's own lifetime.
-
-        Raises:
-            UnavailableError: The node was not started in this process.
-        """
+        """Return the connections of this process's own lifetime, or raise `UnavailableError`."""
         self.prepare(needs_store=True)
         connected, name = self.lifetime.connected, self._declared.settings.name
         if connected is not None:

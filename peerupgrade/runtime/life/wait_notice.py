@@ -32,10 +32,7 @@ class WaitNotice:
         self._told = ""
 
     def end(self) -> None:
-        """Forget that the node is waiting, so that no warning about the wait is logged.
-
-        Call this when the wait is over, or when another log message has explained it.
-        """
+        """Log no warning about the wait, because it is over or has been explained otherwise."""
         self._due_s, self._told = None, ""
 
     def check(self, now_s: float) -> None:

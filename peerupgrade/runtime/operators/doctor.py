@@ -44,12 +44,7 @@ _PROBE_MS = 10_000  # the key expires even if this process dies
 async def examine(
     links: Sequence[RedisLink], store: Store, cluster: str, partitions: int, lock_ttl_s: float
 ) -> list[Finding]:
-    """Check each server and the cluster's stored state, and return the findings for operators.
-
-    `links` open connections to each server that takes part in electing the master, beginning with
-    the store. `partitions` is the number of parts into which this node would split the shared data
-    of a new cluster.
-    """
+    """Check the servers of `store_links` and the stored cluster, and return the findings."""
     keys = Keys(cluster)
     findings = await _check_server("store", links[0], keys)
     if all(finding.level != "error" for finding in findings):
@@ -76,10 +71,7 @@ async def examine(
 
 
 async def _check_connections(link: RedisLink, members: int) -> list[Finding]:
-    """Warn if the store's connection limit is too low for an upgrade.
-
-    An idle member has one connection, but during an upgrade it needs two.
-    """
+    """Warn if the store's limit does not allow the two connections per member of an upgrade."""
     try:
         with redis_errors(link.url, "examine it"):
             async with aclosing(await link.connect()) as connection:

@@ -38,11 +38,7 @@ async def report_failing_commands(
 
 
 async def read_failing_commands(store: Store) -> dict[str, list[ConfigError]]:
-    """Return, by node name, the errors of agents' configured commands that cannot be run.
-
-    Raises:
-        UnavailableError: The store does not answer.
-    """
+    """Return by node the errors of commands that cannot be run, or raise `UnavailableError`."""
     return {
         name: [
             ConfigError(message, hint=hint)

@@ -44,11 +44,7 @@ _PAGE, _ALL = 100, 20_000
 
 @dataclass(slots=True)
 class Notifier:
-    """Delivers notifications to one receiver's callback as long as this node is the master.
-
-    A notification tells operators about an event in the cluster, such as a blocked upgrade. A
-    receiver is a webhook, a command or a function of the program.
-    """
+    """Delivers notifications to one webhook, command or function while this node is master."""
 
     wanted: Notifying
     operations: Operations
@@ -158,10 +154,7 @@ class Notifier:
         return reason
 
     async def _note(self, changes: Notified) -> None:
-        """Save in the store which notifications were sent or have failed.
-
-        An empty value in `changes` removes the entry with that key.
-        """
+        """Save which notifications were sent or have failed; an empty value removes its entry."""
         if changes:
             await self.operations.ports.store.write_notes(self.wanted.book, changes)
             self._notified = {key: text for key, text in (self._notified | changes).items() if text}

@@ -25,11 +25,7 @@ if TYPE_CHECKING:
 
 
 def operations_class() -> type[Operations]:
-    """Import and return the class with the reports and commands for operators.
-
-    Raises:
-        UnavailableError: The installation has changed since this process started.
-    """
+    """Import the operators' class; raise `UnavailableError` if the installation has changed."""
     _load("peerupgrade.runtime.operators.operations")
     from peerupgrade.runtime.operators.operations import Operations
 
@@ -37,12 +33,7 @@ def operations_class() -> type[Operations]:
 
 
 def notifier_class() -> type[Notifier]:
-    """Import and return the class that sends notifications to operators.
-
-    Raises:
-        UnavailableError: The installed files of peerupgrade have changed since this process
-            started.
-    """
+    """Import the notifier's class; raise `UnavailableError` if the installation has changed."""
     _load("peerupgrade.runtime.operators.notifier")
     from peerupgrade.runtime.operators.notifier import Notifier
 
@@ -50,13 +41,9 @@ def notifier_class() -> type[Notifier]:
 
 
 def server_class() -> type[HttpServer]:
-    """Import and return the class of the node's HTTP server.
+    """Import the HTTP server's class; raise `UnavailableError` if the installation has changed.
 
     The first call takes a few tenths of a second, so an application makes it in a thread.
-
-    Raises:
-        UnavailableError: The installed files of peerupgrade have changed since this process
-            started.
     """
     _load("peerupgrade.runtime.operators.operations")
     _load("peerupgrade.api.server")

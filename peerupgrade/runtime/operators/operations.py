@@ -416,11 +416,7 @@ class Operations:
         return "" if ask is None else await ask(version)
 
     async def failing_commands(self, version: str) -> Mapping[str, Sequence[ConfigError]]:
-        """Return, by node, the errors of commands that could not run in an upgrade to `version`.
-
-        Raises:
-            UnavailableError: The store does not answer.
-        """
+        """Name the commands that an upgrade could not run, by node, or raise `UnavailableError`."""
         reported = await read_failing_commands(self.ports.store)
         return {**reported, self._name: tuple(self.application.look_up(version))}
 

@@ -47,26 +47,16 @@ class Listening:
     tokens: list[Token]
 
     def change_tokens(self, settings: Settings) -> None:
-        """Replace the access tokens that the server accepts by those that the settings name.
-
-        Raises:
-            ConfigError: The file of tokens cannot be used. Nothing has changed then.
-        """
+        """Accept the tokens of the settings instead, or raise `ConfigError` and change nothing."""
         self.tokens[:] = read_access(settings, self.tokens[:1])
         if not settings.ephemeral:
             _publish(settings, self.url, self.tokens)
 
 
 def read_access(settings: Settings, generated: list[Token] | None = None) -> list[Token]:
-    """Return the tokens for the HTTP API: the node's own, if any, and those in its token file.
+    """Return the node's own token, if any, and those in its file, or raise `ConfigError`.
 
-    Args:
-        settings: The node's settings, in which `listen` must not be empty.
-        generated: The node's previously generated token, if it is to be kept. A node generates its
-            own token if the settings have none and it listens only on loopback.
-
-    Raises:
-        ConfigError: The file cannot be used.
+    A node that listens only on loopback and has no token generates one, or keeps `generated`.
     """
     host, _ = split_address(settings.listen)
     own: list[Token] = []
@@ -78,11 +68,7 @@ def read_access(settings: Settings, generated: list[Token] | None = None) -> lis
 
 
 def read_certificate(settings: Settings) -> ServerCertificate | None:
-    """Load the TLS certificate of the node's HTTP server, or return None if it has none.
-
-    Raises:
-        ConfigError: The file of the certificate, its key or the client authorities cannot be used.
-    """
+    """Load the HTTP server's TLS certificate, if it has one, or raise `ConfigError`."""
     if not settings.certificate:
         return None
     files = (settings.certificate, settings.certificate_key, settings.client_ca)
@@ -97,18 +83,10 @@ async def serve(
     on_demand: bool,
     listener: Listener | None = None,
 ) -> Listening:
-    """Serve a node's HTTP API until `stack` is closed.
+    """Serve a node's HTTP API at `listen` until `stack` is closed, or raise `ConfigError`.
 
-    Args:
-        settings: The node's settings; `listen` must not be empty.
-        view: Returns what the server shows of the node.
-        stack: Closes the server.
-        on_demand: Whether to load the server only when its first client connects. The port, the
-            tokens and the certificate are always checked at once.
-        listener: Sockets that are already open, to be used instead of new ones.
-
-    Raises:
-        ConfigError: The address cannot be used.
+    With `on_demand`, the server is loaded only when its first client connects, but the port, the
+    tokens and the certificate are checked at once. A `listener` is used instead of new sockets.
     """
     tokens, certificate = read_access(settings), read_certificate(settings)
     listener = listener or await open_listener(settings.listen)

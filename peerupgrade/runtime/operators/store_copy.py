@@ -83,11 +83,7 @@ class StoreCopy:
         return has_ended or is_data_pending(self.snapshot) or _has_job(self.snapshot.record)
 
     def begin_read(self) -> None:
-        """Note that a read of the whole store begins, to refresh the local copy.
-
-        Changes of members that are broadcast from now on are held back, and applied to the result
-        of the read.
-        """
+        """Hold back broadcast changes of members from now on, to apply them to a read's result."""
         self._later, self._is_stale = [], False
 
     def read(self, now_s: float, snapshot: Snapshot | None) -> None:

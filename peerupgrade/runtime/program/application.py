@@ -81,13 +81,8 @@ class Application:
     """Everything that the application has registered with its node, such as its callbacks.
 
     Attributes:
-        name: The name of the node.
         switches: The callbacks that run before the node behaves as another version.
-        hooks: The functions that the master runs once per upgrade.
-        master_jobs: The coroutine functions that run while the node is master, by name.
         turns: The callbacks for the steps of this node's upgrade, such as install and restart.
-        upgrade_checks: The measurements by which an upgrade of this node is judged.
-        collections: The collections of shared data, by name.
         latency: The latency of the application's own requests for shared data.
         measured: The node's metrics.
         look_up: Returns an error for each of the agent's commands that could not run in an upgrade

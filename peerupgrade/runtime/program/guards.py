@@ -26,11 +26,7 @@ _ANSWERS_MAX = 1000  # a program may ask about versions that its clients send
 
 
 class Gates(dict[str, bool]):
-    """A cache of the results of `is_active`, keyed by the version that was asked for.
-
-    The cache is valid only while the node keeps behaving as the same version. Each result is
-    computed on first use.
-    """
+    """Caches the results of `is_active` by version, while the node's behaviour stays the same."""
 
     def __init__(self, behaviour: Behaviour, scheme: Scheme) -> None:
         self.behaviour = behaviour
@@ -48,9 +44,7 @@ class Steady:
     """The state of a node that serves normally, cached so that requests can check it cheaply.
 
     Attributes:
-        until_s: When the node's membership expires unless it is renewed, on the node's clock. No
-            request or job may begin afterwards.
-        gates: The cached answers of `is_active`.
+        until_s: The end of the lease on the node's clock. No operation may begin afterwards.
     """
 
     gates: Gates

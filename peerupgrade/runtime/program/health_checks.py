@@ -13,22 +13,14 @@ HealthCheck: TypeAlias = Callable[[], Awaitable[bool | None] | bool | None]
 
 
 class HealthChecks:
-    """The health checks of one node. The program is healthy if all of them pass.
-
-    Attributes:
-        probing: The interval and thresholds; None if there are no checks.
-    """
+    """A node's health checks, all of which must pass. `probing` is None if there are none."""
 
     def __init__(self) -> None:
         self._checks: list[HealthCheck] = []
         self.probing: Probing | None = None
 
     def register(self, check: HealthCheck, probing: Probing) -> None:
-        """Add a health check.
-
-        Raises:
-            ConfigError: The check is not a function, or another check has a different `probing`.
-        """
+        """Add a health check; raise `ConfigError` if it is no function, or `probing` differs."""
         check_callback("on_health", check)
         if self.probing not in (None, probing):
             raise ConfigError(

@@ -234,10 +234,7 @@ class _Hook:
 
 
 class Hooks:
-    """The application's functions that the master runs once per upgrade, called hooks.
-
-    `before` hooks run before the acting version rises, and migrations after it.
-    """
+    """The application's hooks: `before` hooks, and the migrations that follow a raise."""
 
     def __init__(self, parse: Callable[[str], Version] = parse_version) -> None:
         self._parse = parse

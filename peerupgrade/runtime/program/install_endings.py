@@ -24,11 +24,7 @@ from peerupgrade.tricks.own_end import before_own_end
 
 
 class InstallEndings:
-    """The endings of the last two runs of an install step.
-
-    Attributes:
-        path: The file that has them, or None if the node keeps no files.
-    """
+    """The endings of an install step's last two runs, kept at `path` unless that is None."""
 
     def __init__(self) -> None:
         self.path: Path | None = None

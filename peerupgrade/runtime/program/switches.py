@@ -29,11 +29,7 @@ class SwitchCallbacks:
         return bool(self._on_acting)
 
     def on_acting(self, callback: OnActing, *, is_internal: bool = False) -> None:
-        """Register `callback(version, previous)`, to be called before each change of version.
-
-        Raises:
-            ConfigError: The callback is not a function.
-        """
+        """Register `callback(version, previous)` for each switch; see `check_callback`."""
         check_callback("on_acting", callback)
         self._on_acting.append(callback)
         self.tell_program |= not is_internal

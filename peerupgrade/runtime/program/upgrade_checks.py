@@ -47,12 +47,7 @@ class UpgradeChecks:
         self._measures[check.name] = (check, measure)
 
     async def measure(self, node: str, others: Sequence[str]) -> dict[str, Sample]:
-        """Measure each value by which an upgrade is judged, such as the error rate, once.
-
-        `node` is the name of the upgraded node, and `others` are the names of the nodes to compare
-        it with, which are measured only for checks that compare nodes. The result is keyed by the
-        name of the check.
-        """
+        """Measure each check once on `node`, and those that compare on the `others`, too."""
         samples = await asyncio.gather(
             *(
                 _sample(measure, node, others if check.at_most_times is not None else ())

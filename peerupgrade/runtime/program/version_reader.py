@@ -17,15 +17,9 @@ _log = logging.getLogger("peerupgrade")
 
 
 def read_scheme(settings: Mapping[str, Any]) -> Scheme:
-    """Return the version scheme of the settings: the rules for parsing and ordering versions.
+    """Return the scheme that `changes`, `version_scheme` and the file `version_list` describe.
 
-    If the scheme takes its versions from a file, the file is read.
-
-    Args:
-        settings: A mapping with `changes`, `version_scheme` and `version_list`, if they are given.
-
-    Raises:
-        ConfigError: The scheme is unknown, or its list cannot be read.
+    An unknown scheme or an unreadable list raises `ConfigError`.
     """
     if "changes" in settings:
         return Scheme(LIST, tuple(settings["changes"]), are_changes=True)
@@ -64,15 +58,7 @@ def supported(scheme: Scheme, installed: str, lowest: str) -> tuple[Version, Ver
 
 
 class VersionReader:
-    """Parses the versions of one node, by the version scheme of its settings.
-
-    Attributes:
-        scheme: The rules for parsing and ordering versions. If they are an explicit list of
-            versions, that list may grow.
-
-    Raises:
-        ConfigError: The scheme is unknown, or its list cannot be read.
-    """
+    """Parses a node's versions by the result of `read_scheme`, whose list of versions may grow."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings: dict[str, Any] = {

@@ -49,10 +49,7 @@ Connect: TypeAlias = Callable[..., AbstractAsyncContextManager[tuple[Ports, Sequ
 
 
 def state_directory(settings: Settings) -> Path:
-    """Return the directory in which a node saves its state.
-
-    An ephemeral node saves nothing, so it gets a path that does not exist.
-    """
+    """Return a node's state directory; for an ephemeral node, a path that does not exist."""
     if settings.ephemeral:
         return Path("/nonexistent")
     if settings.state_dir:
@@ -81,14 +78,7 @@ def _embedded_directory(settings: Settings) -> Path:
 
 @hides_variables
 def place_of(store: str) -> str:
-    """Return the location of a store as a text without credentials.
-
-    Args:
-        store: The URL of the store, or the directory of a server that nodes start themselves.
-
-    Raises:
-        ConfigError: The URL cannot be read.
-    """
+    """Return a store's URL without credentials, or its directory, or raise `ConfigError`."""
     if "://" not in store:
         return store
     return replace(parse_store_url(store), username="", password="").redacted
@@ -112,11 +102,7 @@ def _is_new_cluster(settings: Settings) -> bool:
 
 
 def hold_embedded_store(settings: Settings) -> int:
-    """Keep the local Redis server that this machine's nodes share running, even without a node.
-
-    Return a file descriptor, which keeps the server running while it is open. Return -1 if the node
-    uses another store.
-    """
+    """Return the descriptor of `hold_server`, or -1 if the node uses another store."""
     directory = _embedded_directory(settings)
     shares = not settings.store and directory.name == _SHARED_STORE
     if not shares:

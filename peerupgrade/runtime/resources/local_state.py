@@ -73,13 +73,7 @@ def stopped_local_cluster(directory: Path) -> Iterator[list[str]]:
 
 
 def delete_cluster(directory: Path) -> None:
-    """Delete the directory with the state of a cluster that ran only on this machine.
-
-    Call this inside a `stopped_local_cluster` block, which keeps the nodes from starting.
-
-    Raises:
-        ConfigError: Something cannot be deleted.
-    """
+    """Delete a cluster inside a `stopped_local_cluster` block, or raise `ConfigError`."""
     try:
         for entry in directory.iterdir():
             if entry.is_dir() and not entry.is_symlink():

@@ -48,11 +48,7 @@ class Plan(
 
 
 def read_plan(file: Path, options: Mapping[str, Any]) -> Plan:
-    """Combine a `pyproject.toml`, if it exists, with the options that are not None.
-
-    Raises:
-        ConfigError: The file has a mistake, or a required command is missing.
-    """
+    """Combine any `pyproject.toml` with the options that are not None, or raise `ConfigError`."""
     table: Any = parse_toml(file, read_file(file)) if file.exists() else {}
     for name in _TABLE.split("."):
         if name == "test-upgrade" and isinstance(table, dict):

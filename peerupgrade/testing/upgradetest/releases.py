@@ -50,11 +50,7 @@ def is_in_repository() -> bool:
 
 
 def copy_release(source: str, target: Path) -> Release:
-    """Copy a revision, a directory or, for "", the working tree.
-
-    Raises:
-        ConfigError: There is no such release, or it cannot be copied.
-    """
+    """Copy a revision, a directory or, for "", the working tree, or raise `ConfigError`."""
     commit = source and _git("rev-parse", "--verify", "--end-of-options", f"{source}^{{commit}}")
     origin = Path(source)
     try:

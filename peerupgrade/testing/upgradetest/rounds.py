@@ -36,11 +36,7 @@ class Rounds:
         self._watched_from: dict[Process, int] = {}
 
     async def run(self, situation: str, *releases: str, is_first_stage: bool = False) -> None:
-        """Run the check, and give its requests to the servers of `releases` in turn.
-
-        Raises:
-            StageError: The round has failed.
-        """
+        """Run the check against the servers of `releases` in turn, or raise `StageError`."""
         site = self._site
         if not site.plan.check:
             return

@@ -65,11 +65,7 @@ class Advice:
 
 @dataclass(slots=True)
 class Operator:
-    """The operator of one simulated cluster.
-
-    Attributes:
-        is_patient: Whether they sit out a wait that was planned, such as for a window.
-    """
+    """The operator of one simulated cluster. A patient one sits out planned waits."""
 
     world: World
     is_patient: bool = False

@@ -46,16 +46,11 @@ _DECIDED_WITHIN_MS = 1000
 class Checker:
     """Watches every event of a simulation, and raises an error when an invariant breaks.
 
-    An invariant is a safety rule, such as that no node serves with a release older than the acting
-    version.
-
     Attributes:
         raises: How often the acting version has risen.
-        epochs: The token that identifies each elected master, by the id of the cluster and the
-            number of the master's term (its epoch).
+        epochs: The token of each elected master, by generation and epoch.
         commits: The cluster id, master's term and sequence number of each decision that was stored.
-        operated: For each node, the last version that it behaved as, and the number of cluster
-            downgrades that it knew of then.
+        operated: For each node, the `acting_order` at which it last operated.
         operated_since_loss: The nodes that have served since the store last lost writes.
         completed: The upgrades that were declared complete.
         partitions_lost: True once a server with a part of the shared data may have lost writes.

@@ -27,10 +27,8 @@ class HookCheck:
     """Checks that the saved progress of hooks only advances, and that no hook is skipped.
 
     Attributes:
-        saved: The last saved progress of each hook.
         announced: The versions for which any member has had hooks since the acting version last
             began to rise, even if that member is gone by now.
-        newest_epoch: The number of the newest master's term.
     """
 
     coverage: Coverage

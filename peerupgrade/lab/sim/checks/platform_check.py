@@ -42,8 +42,7 @@ class PlatformCheck:
     Attributes:
         operated: The last version that each node has behaved as.
         member_s: When the store last had a member with each installed version.
-        served: The newest version at which each container has served, and the number of cluster
-            downgrades that it knew of then.
+        served: The newest `acting_order` at which each container has served.
         members: The members as the store had them before the latest request.
         crashed: The serving members of one release that the master has excluded in a row.
     """

@@ -34,8 +34,7 @@ class Registrations:
 
     Attributes:
         members: The incarnation of each member, by name.
-        excluded: The identifying token and the incarnation of every process that was removed from
-            the cluster by force.
+        excluded: The token and the incarnation of every excluded process.
         lost_exclusions: Those of them whose exclusion the store has lost.
         renewed: Those of them whose lease had in fact been renewed, with the time by which that
             lease has ended.

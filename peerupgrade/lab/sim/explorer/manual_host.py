@@ -77,10 +77,8 @@ class Host:
             attempt to switch to that version; otherwise None.
         draining: The same number while the node waits for operations that use the old version to
             finish; otherwise None.
-        shown: A version whose behaviour was turned on provisionally, before the acting version
-            rose, and that unfinished operations may still use.
-        record_messages, member_messages: The store's broadcasts on their way to this machine: those
-            about the cluster's state, and those about members.
+        shown: A version on probation that unfinished operations may still use.
+        record_messages, member_messages: The store's broadcasts on their way to this machine.
         flat: This machine's state as a list of values for hashing, cached until it changes.
     """
 

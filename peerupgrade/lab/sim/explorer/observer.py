@@ -29,17 +29,14 @@ class Observer:
     """The history of an explored cluster, reduced to what the invariants need to know.
 
     Attributes:
-        operated: For each node, the last version at which it operated, with the number of
-            downgrades before that.
+        operated: For each node, the `acting_order` at which it last operated.
         members: The nodes that were admitted, and have neither left nor been excluded.
         forgotten: The members whose registration the store has lost.
-        excluded: Every node process that was removed from the cluster by force, as its identifying
-            token and the number that it got when it joined.
-        held: Whether an operator's order that the acting version must not rise is in force.
+        excluded: The token and the incarnation of every excluded process.
+        held: Whether a hold is in force.
         lost: Whether the store has lost writes.
         converted: The highest version to which all shared data was ever declared converted.
-        newest: The number of the newest master's term, and the sequence number of its last
-            decision.
+        newest: The newest master's epoch, and the revision of its last decision.
         completed: The upgrades that were declared complete.
     """
 

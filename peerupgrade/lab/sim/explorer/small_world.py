@@ -116,8 +116,6 @@ class Config:
         begins_before: If given, the search starts when every node has the next version and the
             master is about to store this kind of decision. The shorter search can afford more
             faults.
-        probation: Whether the upgrade has a trial period, in which new behaviour is on but can
-            still be taken back.
     """
 
     nodes: int = 3

@@ -41,13 +41,10 @@ class WorldConfig:
     """The size and the settings of a simulated cluster.
 
     Attributes:
-        before: The versions for which programs have a function that runs once before the acting
-            version rises.
-        migrations: The versions for which programs have a function that runs once after the acting
-            version has risen.
+        before: The versions for which programs have a `before` hook.
+        migrations: The versions for which they have a migration.
         supervision: The health rules for programs that agents run, or None if they run none.
-        gossip_s: The seconds between the packets with which a node checks that other nodes are
-            reachable (gossip), or 0 for no gossip.
+        gossip_s: The seconds between a node's pings, or 0 for no gossip.
         gossip_blocked: The machines that receive no gossip until the faults end.
         checks_in: Whether nodes check in with the store, as those of older releases do not.
         older: The machines that do not check in even so.
@@ -106,8 +103,7 @@ class Kernel(ABC):
         rng: The only source of randomness.
         places: The server for each part of the shared data.
         observe: Is called after everything that happens, to check the invariants.
-        traps: The faults that wait for a node to reach a certain moment, such as just before a
-            write to disk, by the name of that moment.
+        traps: The faults that wait for a node to reach a crash point, by the name of that point.
         sprung: How often such a fault has happened, by the same name.
         trace, story: Every event, and a summary for people. Both are empty unless `tracing` is set.
         bad_release: The version whose programs are unhealthy, if any.

@@ -98,7 +98,6 @@ class Machine:
     """A simulated machine with its disk, clock, faults and, while that runs, its node.
 
     Attributes:
-        name: The name of the node.
         version: The index of the installed release in the simulation's list of releases.
         has_program: Whether the node is embedded in a program. Otherwise it is an agent, which
             neither writes nor converts shared data.
@@ -116,7 +115,7 @@ class Machine:
         older_unreported: Whether an older release was installed that the store does not know of.
         unhealthy: Whether the program's probes fail, whatever is installed.
         installs: Whether the node installs releases in a rollout; otherwise an operator does.
-        observes: Whether the node only follows the acting version, and never causes it to rise.
+        observes: Whether the node is an observer.
         install_ends: How the next installation goes wrong. None means that it works, and 0 that it
             leaves an unreadable version. Any other number is how many releases the installed one is
             away from the requested one.

@@ -31,11 +31,7 @@ CALM_DELAY_S = (0.0005, 0.003)
 
 @dataclass(slots=True)
 class Network:
-    """The simulated network, which carries store requests, answers, broadcasts and gossip.
-
-    Attributes:
-        parted: The machines that exchange no gossip with the others.
-    """
+    """The simulated network. The `parted` machines exchange no gossip with the others."""
 
     world: Kernel
     rng: Random

@@ -31,8 +31,7 @@ class StepRunner:
     """Simulates the steps of node upgrades, such as drain and install, on all machines.
 
     Attributes:
-        ran: The steps that were done, each as its machine, the id of the node's upgrade, the step
-            and the attempt number.
+        ran: The steps that were done, each as its machine, turn, step and attempt.
         running: The step that each machine runs now.
         unknown: The probability that the check of an interrupted step has no result.
     """

@@ -19,12 +19,7 @@ STARTUP_S = 1.0
 
 @dataclass(slots=True)
 class Service(World):
-    """The machines of the service.
-
-    Attributes:
-        with_job: The machines whose program has the job.
-        listening: The machines whose program accepts connections.
-    """
+    """The machines of the service, of which some have the job, and some accept connections."""
 
     quarantine_s: float = 5.0
     with_job: list[Machine] = field(default_factory=list)
