@@ -113,6 +113,7 @@ def run_seed(
     tracing: bool = False,
     keep: frozenset[int] | None = None,
     checks_in: bool = True,
+    alone: bool = False,
 ) -> SeedResult:
     """Simulate an upgrade under the faults that a random seed selects, and return the result.
 
@@ -124,6 +125,7 @@ def run_seed(
         keep: The numbers of the planned events to keep. The default is all.
         checks_in: Whether nodes check in with the store. Check-ins change the order of all later
             events, so a seed that was kept as a test without them needs False.
+        alone: Whether to leave out the further stories and the advice, which take most of the time.
     """
     plan = [
         event
@@ -139,17 +141,18 @@ def run_seed(
     world, director, checker = upgrade.world, upgrade.director, upgrade.way_back.checker
     outcome, worlds = SeedResult(seed), [world]
     try:
-        moments.watch(make, upgrade)
+        if not alone:
+            moments.watch(make, upgrade)
         upgrade.play()
         world.agenda.look = None
         outcome.problem = _converge(world)
         upgrade.way_back.check(config, child(seed, "way back"))
-        for name in () if outcome.problem else _stories(seed):
+        for name in () if outcome.problem or alone else _stories(seed):
             story = STORIES[name](child(seed, name), checker.coverage, tracing=tracing)
             worlds.append(story.world)
             moments.watch(partial(made_again, name, seed, tracing=tracing), story)
             story.play()
-        if not outcome.problem:
+        if not (outcome.problem or alone):
             rng = child(seed, "advice")
             following = Following(moments.replay(rng), rng, checker.coverage)
             worlds.append(following.world)

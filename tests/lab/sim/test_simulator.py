@@ -52,14 +52,14 @@ def test_every_seed_keeps_the_invariants_and_converges():
 @pytest.mark.parametrize(("seed", "when"), [(97, "before"), (20, "after")])
 def test_masters_fail_while_they_declare_a_bake_time_void(seed, when):
     """Random faults alone get there about once in five thousand seeds."""
-    outcome = run_seed(seed, 5, checks_in=False)
+    outcome = run_seed(seed, 5, checks_in=False, alone=True)
     assert outcome.problem == ""
     assert outcome.sprung[f"{when} commit bake void"]
 
 
 def test_masters_fail_at_the_decisions_that_random_faults_seldom_reach():
     """Without seeds that aim at them, `sim` could fail because a crash point was never reached."""
-    outcomes = [run_seed(seed) for seed in (71, 20)]
+    outcomes = [run_seed(seed, alone=True) for seed in (71, 20)]
     assert [one.problem for one in outcomes] == ["", ""]
     assert [point for point in RARE_POINTS if not any(one.sprung[point] for one in outcomes)] == []
 
@@ -104,7 +104,7 @@ def test_shrinking_keeps_the_events_that_matter(monkeypatch):
     ],
 )
 def test_seeds_that_once_failed(seed, what):
-    assert run_seed(seed, 5, partitions=1, checks_in=False).problem == "", what
+    assert run_seed(seed, 5, partitions=1, checks_in=False, alone=True).problem == "", what
 
 
 @pytest.mark.parametrize(
@@ -135,11 +135,11 @@ def test_seeds_that_once_failed(seed, what):
     ],
 )
 def test_seeds_with_partitions_that_once_failed(seed, what):
-    assert run_seed(seed, 5, checks_in=False).problem == "", what
+    assert run_seed(seed, 5, checks_in=False, alone=True).problem == "", what
 
 
 def test_an_excluded_node_that_returns_to_a_restarted_store_is_found_by_gossip():
-    assert run_seed(73200962).problem == ""
+    assert run_seed(73200962, alone=True).problem == ""
 
 
 def test_two_primaries_of_a_split_store_can_assign_the_same_epoch():
@@ -162,19 +162,19 @@ def test_two_primaries_of_a_split_store_can_assign_the_same_epoch():
 
 
 def test_an_anonymous_store_can_exclude_a_member_that_has_renewed_its_lease_at_an_old_primary():
-    assert run_seed(97000209).problem == ""
+    assert run_seed(97000209, alone=True).problem == ""
 
 
 def test_a_move_of_shared_data_stays_finished_when_the_store_loses_its_end():
-    assert run_seed(97001429).problem == ""
+    assert run_seed(97001429, alone=True).problem == ""
 
 
 def test_operators_wait_for_the_rollback_of_a_single_node():
-    assert run_seed(62901806).problem == ""
+    assert run_seed(62901806, alone=True).problem == ""
 
 
 def test_one_primary_of_a_split_store_need_not_know_what_a_node_has_told_the_other():
-    assert run_seed(66001634).problem == ""
+    assert run_seed(66001634, alone=True).problem == ""
 
 
 def test_a_store_that_ignores_a_newly_installed_version_is_noticed(monkeypatch):
@@ -187,7 +187,7 @@ def test_a_store_that_ignores_a_newly_installed_version_is_noticed(monkeypatch):
         return execute(world, request, *args, **kwargs)
 
     monkeypatch.setattr(World, "execute", keep_the_known_version)
-    assert any(run_seed(seed).problem.startswith("S22") for seed in range(10))
+    assert any(run_seed(seed, alone=True).problem.startswith("S22") for seed in range(10))
 
 
 def test_an_assertion_of_the_core_is_a_problem_of_the_seed(monkeypatch):
