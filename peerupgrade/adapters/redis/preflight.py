@@ -184,7 +184,7 @@ def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProble
             ServerProblem(
                 "warning",
                 f"a machine crash loses the latest writes (appendfsync {facts.appendfsync})",
-                "set appendfsync always",
+                f"set {'' if facts.appendonly else 'appendonly yes and '}appendfsync always",
             )
         )
     return flaws
