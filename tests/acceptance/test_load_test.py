@@ -20,7 +20,7 @@ from peerupgrade.cli.look_up.schema import schema_of
 from peerupgrade.errors import ExitCode
 from peerupgrade.lab.loadtest import report
 from peerupgrade.lab.loadtest.run import LoadTestResult, _nodes_max
-from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace
+from peerupgrade.lab.loadtest.store import StoreFacts, StorePlace, store_place
 from tests.lab.loadtest.running import load_test, with_code
 from tests.support.waiting import wait_until
 
@@ -207,3 +207,18 @@ async def test_it_measures_a_store_that_is_named_in_a_file_and_refuses_info(tmp_
 def test_a_capacity_is_estimated_only_from_memory_that_the_nodes_took(used, evicted, expected):
     before = StoreFacts(1, 10_000, 500, 1000, 0.0, 0, 0, 0.0, 0)
     assert _nodes_max(before, replace(before, memory_bytes=used, evicted=evicted), 10) == expected
+
+
+@pytest.mark.asyncio
+async def test_evictions_are_reported_and_reset_counters_are_not_used(tmp_path, caplog):
+    async with EmbeddedServer(tmp_path / "store", tcp=True) as server:
+        with Redis.from_url(server.url) as client:
+            async with store_place(server.url) as place, place.meter() as read:
+                for number in range(50):
+                    client.set(number, "theirs")
+                assert await read()
+                client.config_resetstat()
+                assert await read() is None
+                client.config_set("maxmemory-policy", "allkeys-lru", "maxmemory", 1)
+                wait_until(lambda: not client.dbsize())
+    assert "the store has evicted 50 keys" in caplog.text

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Sequence
+from dataclasses import replace
 from math import erfc, sqrt
 from pathlib import Path
 
@@ -66,6 +67,12 @@ def compare(baseline: ScenarioResults, results: ScenarioResults) -> None:
             before, now = earlier[scenario.name].slowest_ms(moment), scenario.slowest_ms(moment)
             if before and now:
                 scenario.differences.append(_difference(moment, before, now))
+        # Gossip is held back once a raise begins, which a faster store makes it do sooner.
+        if any(one.moment != "heard" and one.verdict == "faster" for one in scenario.differences):
+            scenario.differences = [
+                replace(one, verdict="noise") if one.moment == "heard" else one
+                for one in scenario.differences
+            ]
 
 
 def _difference(moment: str, before: Sequence[float], now: Sequence[float]) -> Difference:

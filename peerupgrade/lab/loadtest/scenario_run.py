@@ -201,6 +201,7 @@ async def _at_rest(place: StorePlace) -> StoreLoad | None:
             await asyncio.sleep(_REST_S)
             if before and (after := await read()):
                 return _load(before, after)
+        await asyncio.sleep(_REST_S)  # the nodes are busy with their return
 
 
 def _load(before: StoreFacts, after: StoreFacts) -> StoreLoad:

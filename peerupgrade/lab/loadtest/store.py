@@ -157,17 +157,20 @@ class StorePlace:
 
         It keeps one connection, and leaves its own readings out of the counts.
         """
-        own_commands = own_bytes = 0
+        own_commands = own_bytes = latest = 0
         connection, stack = None, AsyncExitStack()
 
         async def read() -> StoreFacts | None:
-            nonlocal own_commands, own_bytes, connection
+            nonlocal own_commands, own_bytes, latest, connection
             with suppress(*CONNECTION_ERRORS, PeerUpgradeError, KeyError):
                 if connection is None:
                     connection = await self._link().connect()
                     stack.push_async_callback(connection.aclose)
                 text = await _info(connection)
                 facts = _facts(text)
+                if facts.commands < latest:  # somebody has reset the counters
+                    return None
+                latest = facts.commands
                 commands, size = facts.commands - own_commands, facts.bytes - own_bytes
                 own_commands, own_bytes = own_commands + len(_SECTIONS), own_bytes + len(text)
                 others = facts.connections - 1
@@ -182,6 +185,14 @@ class StorePlace:
         async with self.connection() as connection:
             text: str = await connection.ask("INFO", "stats")
         return int(text.partition("total_net_output_bytes:")[2].split()[0])
+
+    async def warn_of_evictions(self, before: StoreFacts | None) -> None:
+        """Log it if the store has deleted keys since an earlier reading, for lack of memory."""
+        with suppress(TimeoutError):  # a store that is down must not delay the end
+            after = await asyncio.wait_for(self.facts(), 2.0)
+            if before and after and after.evicted > before.evicted:
+                said = "the store has evicted %d keys during the test, because its memory is full"
+                _log.warning(said, after.evicted - before.evicted)
 
     async def clean(self) -> None:
         """Delete all keys of the load test from the store, or log which ones are left.
@@ -249,6 +260,7 @@ async def store_place(url: str, *, on_disk: bool = False) -> AsyncIterator[Store
         if url:
             place = StorePlace(url, home, None)
             await place.check_writes()
+            stack.push_async_callback(place.warn_of_evictions, await place.facts())
             stack.push_async_callback(place.clean)
             yield place
             return

@@ -2,10 +2,12 @@
 
 import json
 import re
+from types import SimpleNamespace
 
 import pytest
 
 from peerupgrade.cli import main
+from peerupgrade.lab.loadtest.baseline import compare
 from peerupgrade.lab.loadtest.results import Raise, ScenarioResult, Times
 
 USUAL = (100, 104, 96, 110, 90)
@@ -120,3 +122,16 @@ def test_the_page_stands_alone_and_shows_nodes_that_were_left_behind(run, tmp_pa
     page = (tmp_path / "report.html").read_text()
     assert 'd="M0 1000H0V875H1000V750H1000"' in page  # two of eight expected samples
     assert not re.search(r"<script|https?:|url\(|src=", page)
+
+
+@pytest.mark.parametrize(("switched", "verdict"), [(0.2, "noise"), (1, "slower")])
+def test_gossip_that_waits_for_a_faster_raise_is_not_slower(switched, verdict):
+    def results(**factors):
+        scenario = ScenarioResult("steady")
+        for ms in USUAL:
+            times_ms = {moment: {"n1": ms * factor} for moment, factor in factors.items()}
+            scenario.add(Raise("1.1", times_ms, [], 0, None))
+        return SimpleNamespace(scenarios=[scenario])
+
+    compare(results(heard=1, switched=1), now := results(heard=3, switched=switched))
+    assert {one.moment: one.verdict for one in now.scenarios[0].differences}["heard"] == verdict
