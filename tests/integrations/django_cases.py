@@ -1,8 +1,11 @@
 """Tests that need Django set up. `test_django.py` runs them in a process of their own."""
 
 import asyncio
+import json
+import re
 import sys
 import threading
+from importlib.resources import files
 from pathlib import Path
 from types import SimpleNamespace
 from uuid import uuid4
@@ -12,7 +15,7 @@ import pytest
 import pytest_asyncio
 from django.core.checks import run_checks
 from django.core.management import call_command
-from django.db import connection, connections
+from django.db import DatabaseError, connection, connections
 from django.db.models import ManyToOneRel
 from django.test import RequestFactory, override_settings
 
@@ -271,6 +274,47 @@ async def test_a_column_outlasts_the_failing_code_that_reads_it(project):
     project.drop("a")
     await project.start("new")
     await project.waits("club.copy has failed")
+
+
+@with_the_app
+async def test_the_named_change_of_the_guide_keeps_releases_from_spoiling_a_copy(project):
+    recipe = (files("peerupgrade") / "guide/django.md").read_text().partition("## Move data")[2]
+    line, change = re.search(r'`(release = "(\w+)")`', recipe).groups()
+    retired = json.loads(re.search("`changes=(.*?)`", recipe)[1])
+    await project.start_old()
+    project.add("copy", "RunSQL('UPDATE club_player SET b = a')", f"{POST}; {line}")
+    node = await project.start("first", change)
+    await project.stop("old")
+    await node.wait_migrated(change, WAIT_S)
+    assert await project.applied() == ["copy"]
+    node = await project.start("second", change, retired[-1])
+    for name, changes in (("rollback", []), ("early", retired)):
+        with pytest.raises(RefusedError):
+            await project.start(name, *changes)
+    await project.stop("first")
+    await node.wait_migrated(retired[-1], WAIT_S)
+    await project.start("third", *retired)
+
+
+@with_the_app
+async def test_a_failed_command_keeps_a_postponed_row_that_pruning_has_made_the_first(project):
+    project.drop("a")
+    await migrate("--pre-deploy")
+    await sql("UPDATE django_migrations SET id = 0 WHERE app <> 'club'")
+    await sql("UPDATE django_migrations SET name = 'squashed' WHERE name = 'drop_a'")
+    await sql("ALTER TABLE club_player RENAME TO away")
+
+    def impatient_migrate():
+        if connection.vendor == "postgresql":
+            execute("SET lock_timeout = '5s'")
+        call_command("migrate", verbosity=0, skip_checks=True)
+
+    with pytest.raises(DatabaseError, match="club_player"):
+        await in_database_thread(impatient_migrate)
+    await sql("ALTER TABLE away RENAME TO club_player")
+    assert len(await sql("SELECT * FROM django_migrations WHERE app <> 'club'")) == 1
+    await in_database_thread(impatient_migrate)
+    assert "drop_a" in await project.applied()
 
 
 @with_both_set_ups

@@ -217,6 +217,56 @@ def test_a_removal_whose_file_was_deleted_is_reported(keeps_replaces):
     assert "club_item.fax" not in deploys.schema()
 
 
+def test_a_pruned_removal_stays_on_record_until_it_is_done_by_hand():
+    removal = running(then(running(), NO_FAX))
+    operations = [one for migration in removal.values() for one in migration.operations]
+    squash = partial(then, removal, *operations, dependencies=[])
+    deploys.deploy(squash(replaces=list(removal)))
+    deploys.migrate(alone := dict([squash().popitem()]), "club", "--prune")
+    advice = re.search(r"by hand.* delete the rows of (\w+) whose app is (\S+)", obstacle(alone))
+    assert "restore" not in advice.string.lower()
+    sql("ALTER TABLE club_item DROP fax")
+    sql(f"DELETE FROM {advice[1]} WHERE app = '{advice[2]}'")
+    assert deploys.recorded() == set(alone)
+    deploys.Program(alone).work()
+
+
+NOTE = then({}, m.CreateModel("Note", [ID, ("fax", models.TextField())]))
+
+
+def with_moved_note(app, leave, arrive):
+    create = m.CreateModel("Note", [ID, ("fax", models.TextField())], {"db_table": "club_note"})
+    (arrival,) = then({}, arrive(create)).values()
+    return then(NOTE, leave(m.DeleteModel("Note"))) | {(app, "m0"): arrival}
+
+
+def only_in_state(operation):
+    return m.SeparateDatabaseAndState([], [operation])
+
+
+@pytest.mark.parametrize("app", ["before", "later"])
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_a_model_that_moves_to_another_app_is_told_to_keep_its_table(app, is_renamed):
+    rows = deploys.Program(running(NOTE)).read()
+    wrong = with_moved_note(app, lambda one: one, lambda one: one)  # as makemigrations writes it
+    if is_renamed:
+        rename = m.AlterModelTable("Note", f"{app}_note")
+        wrong = then(NOTE, m.SeparateDatabaseAndState([rename], [m.DeleteModel("Note")]))
+    with pytest.raises(CommandError, match='db_table="club_note", and use SeparateDatabase'):
+        deploys.migrate(wrong, "--pre-deploy")
+    assert not deploys.deploy(right := with_moved_note(app, only_in_state, only_in_state))
+    deploys.finish(right)
+    assert deploys.Program(right).read() == deploys.Program(NOTE).read() == rows
+
+
+def test_a_model_leaves_its_app_in_a_later_release_than_its_field():
+    removal, move = m.RemoveField("note", "fax"), only_in_state(m.DeleteModel("Note"))
+    with pytest.raises(CommandError, match="Move this operation to a later release"):
+        deploys.migrate(then(running(NOTE), removal, move), "--pre-deploy")
+    deploys.finish(first := running(then(NOTE, removal)))
+    assert not deploys.deploy(then(first, move))
+
+
 def test_a_kept_default_leaves_a_column_that_becomes_unique():
     old = running(then(running(), add(models.IntegerField(default=7, null=True))))
     unique = m.AlterField("item", "new", models.IntegerField(default=7, null=True, unique=True))

@@ -12,6 +12,7 @@ from django.db import Error, connections, transaction
 
 from peerupgrade.adapters.threads import in_thread
 from peerupgrade.base.boundary import boundary
+from peerupgrade.integrations.django.postponed import ROW_PREFIX
 
 _T = TypeVar("_T")
 _TRY_LOCK = "SELECT WHERE pg_try_advisory_xact_lock(hashtext(concat('migrate ', current_schema)))"
@@ -53,7 +54,9 @@ def migration_lock(connection: Any, *, locks_row: bool = True) -> Iterator[bool]
     advisory lock, which needs no table. Both belong to a transaction, so they work behind
     PgBouncer. That takes a second connection, because not every migration is atomic.
     """
-    first = "id = (SELECT MIN(id) FROM django_migrations)"
+    # After `migrate --prune`, the first row may be a postponed one, which the migration deletes.
+    lasting = f"CASE WHEN app NOT LIKE '{ROW_PREFIX}%' THEN id END"
+    first = f"id = (SELECT COALESCE(MIN({lasting}), MIN(id)) FROM django_migrations)"  # noqa: S608
     if connection.vendor == "sqlite":  # it has only one writer, so the migration's own must do
         with connection.constraint_checks_disabled(), transaction.atomic(connection.alias):
             _execute(connection, f"UPDATE django_migrations SET app = app WHERE {first}")  # noqa: S608

@@ -7,9 +7,12 @@ from itertools import groupby
 from typing import Any
 
 from django.core.management import CommandError
+from django.db import DatabaseError
+from django.db.migrations import CreateModel
 from django.db.migrations.executor import MigrationExecutor
 
 from peerupgrade.integrations.django.defaults import keeping_defaults
+from peerupgrade.integrations.django.hazards import how_to_move
 from peerupgrade.integrations.django.history import History
 from peerupgrade.integrations.django.operations import REMOVALS, denied_copies, is_noop, is_opaque
 from peerupgrade.integrations.django.orphans import clear_orphans
@@ -86,19 +89,33 @@ class Executor(MigrationExecutor):
         return self.loader.with_needs((one for one in waiting if one.key in reached), waiting)
 
     def apply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
-        """Apply a migration. If it is not atomic, a failed attempt may have left rows behind."""
-        self._forget(migration)
-        return super().apply_migration(state, migration, **options)
+        """Apply a migration, and explain its failure if it creates a table that is in use."""
+        try:
+            return super().apply_migration(state, migration, **options)
+        except DatabaseError as error:
+            # The plan cannot refuse this, because it works with --fake-initial or after some SQL.
+            for one in migration.operations:
+                table = one.options.get("db_table") if isinstance(one, CreateModel) else None
+                if table in self._deploy.tables and f'"{table}" already exists' in str(error):
+                    problem = f"{migration} creates the table {table}, which exists already."
+                    raise CommandError(f"{problem} {how_to_move(table)}") from error
+            raise
+
+    def record_migration(self, migration: Any) -> None:
+        """Record a migration, and delete the outdated rows that a failed attempt may have left."""
+        waiting = [one.row[1] for one in migration.operations if isinstance(one, Postponed)]
+        self._rows(migration).exclude(app=f"{ROW_PREFIX}{migration}", name__in=waiting).delete()
+        super().record_migration(migration)
 
     def unapply_migration(self, state: Any, migration: Any, **options: bool) -> Any:
         """Take a migration back, so that none of its operations waits any longer."""
         state = super().unapply_migration(state, migration, **options)
-        self._forget(migration)
+        self._rows(migration).delete()
         return state
 
-    def _forget(self, migration: Any) -> None:
+    def _rows(self, migration: Any) -> Any:
         names = [str(migration), *map(".".join, migration.replaces)]
-        self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names]).delete()
+        return self.recorder.migration_qs.filter(app__in=[ROW_PREFIX + name for name in names])
 
 
 def _refusal(findings: list[PlannedHazard], hastened: list[Postponed]) -> Iterator[str]:

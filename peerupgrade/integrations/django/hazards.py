@@ -142,6 +142,14 @@ def copied(place: Place, migration: Any) -> Hazard:
     )
 
 
+def how_to_move(table: str) -> str:
+    """Return the advice for a model that moves to another app."""
+    return (
+        f'To move a model to another app, keep its table with db_table="{table}", and use'
+        " SeparateDatabaseAndState without database operations in both apps."
+    )
+
+
 def _loss(operation: Any, place: Place, *, is_renamed: bool = True) -> Hazard:
     remedy = "Deploy a release that no longer uses it first."
     if not is_renamed and getattr(getattr(operation, "field", None), "primary_key", False):
@@ -150,10 +158,7 @@ def _loss(operation: Any, place: Place, *, is_renamed: bool = True) -> Hazard:
         option = "db_column" if place.column else "db_table"
         remedy = f'Keep the name in the database with {option}="{place.column or place.table}".'
     elif not place.column:
-        remedy += (
-            f' To move a model to another app, keep its table with db_table="{place.table}", and'
-            " use SeparateDatabaseAndState without database operations."
-        )
+        remedy += f" {how_to_move(place.table)}"
     return Hazard(f"The old release still uses {place}.", remedy, lost=place)
 
 

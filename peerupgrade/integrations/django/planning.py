@@ -24,12 +24,14 @@ from django.core.exceptions import FieldError
 from django.db import migrations
 
 from peerupgrade.integrations.django.copies import Code
-from peerupgrade.integrations.django.defaults import (
-    can_fill,
-    has_db_default,
-    keeping_defaults,
+from peerupgrade.integrations.django.defaults import can_fill, has_db_default, keeping_defaults
+from peerupgrade.integrations.django.hazards import (
+    Hazard,
+    OldRelease,
+    copied,
+    how_to_move,
+    restricted,
 )
-from peerupgrade.integrations.django.hazards import Hazard, OldRelease, copied, restricted
 from peerupgrade.integrations.django.history import History, Key, key_of
 from peerupgrade.integrations.django.operations import (
     AFTER,
@@ -129,8 +131,13 @@ class _NeedError(Exception):
                 remedy += _way_back(history, needed)
         elif needed.migration is migration:
             remedy = "Use another name, or move this operation to a later release."
-            if isinstance(operation, (*REMOVALS, migrations.AlterModelOptions)):
+            nameless = (*REMOVALS, migrations.AlterModelOptions)
+            if any(isinstance(one, nameless) for one in flattened(operation)):
                 remedy = "Move this operation to a later release."
+        for one in flattened(operation):
+            table = isinstance(one, migrations.CreateModel) and one.options.get("db_table")
+            if table and isinstance(needed.operation, migrations.DeleteModel):
+                remedy = f"{how_to_move(table)} The other way erases its rows. {remedy}"
         if is_opaque(operation) and not is_noop(operation):
             remedy += (
                 " If the new release works without it, you can let this migration wait, too, with"
