@@ -85,7 +85,7 @@ def read_state(directory: Path) -> PersistedState:
     except FileNotFoundError:
         return PersistedState()
     except OSError as error:
-        raise DataError(
+        raise DataError(  # mutant: unreadable state
             f"{path} cannot be read ({error.strerror})",
             hint="check its permissions and the disk",
         ) from error
@@ -107,7 +107,7 @@ def _newest(
             errors.append(error)
     if not saved:
         raise DataError(f"{path}: {errors[0]}") from errors[0]
-    return max(saved, key=lambda numbered: numbered[0])
+    return max(saved, key=lambda numbered: numbered[0])  # mutant: newest slot
 
 
 def is_in_use(directory: Path) -> bool:

@@ -109,7 +109,7 @@ class KeyringFile:
         except OSError as error:
             raise self._error("cannot be edited", error) from error
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX)
+            fcntl.flock(fd, fcntl.LOCK_EX)  # mutant: keyring lock
             yield
         finally:
             os.close(fd)

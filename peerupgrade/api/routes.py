@@ -598,6 +598,7 @@ def _live_snapshot(report: ClusterReport) -> Snapshot:
 
 def _changed(reply: Reply) -> status.ClusterRecord:
     assert isinstance(reply, Done)  # any other reply was raised as an error
+    # mutant: API durable
     if not reply.durable:  # a change is acknowledged only once it would survive a failover (R23)
         raise UnavailableError(
             "the change was written, but too few replicas have confirmed it, so a failover"

@@ -158,7 +158,7 @@ class NodeJobs:
         @functools.wraps(function)
         async def run(context: _Context, *args: Any, **options: Any) -> Any:
             headers = context[_HEADERS] = options.pop(_HEADERS, {})
-            if _WORKER_STOPS in context:
+            if _WORKER_STOPS in context:  # mutant: arq stop
                 raise asyncio.CancelledError  # arq gives the job to another worker
             async with guard_job(
                 self._node, None, headers, name=f"job {function.__name__}"
@@ -185,7 +185,7 @@ class NodeJobs:
         headers = context.get(_HEADERS)
         if self._backlog is None or not headers:
             return
-        if not await _is_kept(context["redis"], context["job_id"]):
+        if not await _is_kept(context["redis"], context["job_id"]):  # mutant: arq retry
             await self._backlog.remove(headers)
 
 

@@ -104,7 +104,7 @@ class Backlog:
         """
         key = f"{uuid4().hex}:{job}" if job else uuid4().hex
         ttl_s = self._lasts_s(due_in_s)
-        await _repeat(lambda: self._jobs.put(key, version, ttl_s=ttl_s))
+        await _repeat(lambda: self._jobs.put(key, version, ttl_s=ttl_s))  # mutant: job record
         return {KEY: key}
 
     async def add_schedule(self, task: str, version: str) -> None:
@@ -117,10 +117,11 @@ class Backlog:
             StaleVersionError: The node may not serve now.
             UnavailableError: The store does not answer.
         """
+        # mutant: job schedule
         await _repeat(lambda: self._jobs.put(_schedule_key(task, version), version))
 
     def _lasts_s(self, due_in_s: float) -> float:
-        return self._ttl_s and self._ttl_s + max(0.0, due_in_s)
+        return self._ttl_s and self._ttl_s + max(0.0, due_in_s)  # mutant: job delay
 
     async def remove(self, headers: Mapping[str, str]) -> None:
         """Stop tracking the job with these headers, because it is done or could not be sent."""
@@ -147,6 +148,7 @@ class Backlog:
         """
         for key in await self._awaited():
             _, _, job = key.partition(":")
+            # mutant: job waiting
             if job and not key.startswith(_SCHEDULE) and not await is_waiting(job):
                 await self.remove({KEY: key})
 
@@ -179,9 +181,9 @@ class Backlog:
         while True:
             left, note = await self._count_recorded(context.version)
             if not left:
-                left, note = await self._count_queued(context.version)
+                left, note = await self._count_queued(context.version)  # mutant: job queued
             if not left:  # a late job may have left its queue meanwhile, and have a record again
-                left, note = await self._count_recorded(context.version)
+                left, note = await self._count_recorded(context.version)  # mutant: job recount
             if not left:
                 return
             total = max(total, left)
@@ -288,6 +290,7 @@ async def guard_job(
         async def end(error: Exception | None) -> None:
             for job_headers in [headers] if isinstance(headers, Mapping) else headers:
                 if backlog is not None:
+                    # mutant: job failed
                     await (backlog.remove if is_done(error) else backlog.fail)(job_headers)
 
         try:

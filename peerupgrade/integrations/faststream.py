@@ -120,7 +120,7 @@ class _Middleware(BaseMiddleware):
         again, later and through another queue.
         """
         if error is None:  # the consumer may have answered the broker itself
-            return msg.committed in (None, AckStatus.ACKED)
+            return msg.committed in (None, AckStatus.ACKED)  # mutant: job nack
         if isinstance(error, HandlerException):
             return isinstance(error, AckMessage)
         policy = self.context.get(_SUBSCRIBER).ack_policy

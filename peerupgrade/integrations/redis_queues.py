@@ -18,6 +18,7 @@ async def waiting_in_list(client: Any, key: str, *, grows_left: bool) -> AsyncIt
     """
     for first in count(0, _PAGE):
         last = first + _PAGE - 1
+        # mutant: queue end
         page = await client.lrange(key, *((first, last) if grows_left else (-last - 1, -first - 1)))
         for message in page:
             yield message
@@ -38,7 +39,7 @@ async def waiting_in_stream(
         for _, fields in entries:
             yield fields.get(field, b"")
     after = b"0"
-    while group.encode() in delivered and (
+    while group.encode() in delivered and (  # mutant: queue pending
         pending := await client.xpending_range(key, group, b"(" + after, "+", _PAGE)
     ):
         for after in (entry["message_id"] for entry in pending):

@@ -95,6 +95,7 @@ class NodeMiddleware(TaskiqMiddleware):
             backlog.watch(functools.partial(_read_redis_queues, broker))
 
         async def forget(message: BrokerMessage) -> None:
+            # mutant: job unsent
             if _SCHEDULED not in message.labels:  # the scheduler sends it again
                 await backlog.remove(message.labels)
 
@@ -179,6 +180,7 @@ class NodeMiddleware(TaskiqMiddleware):
             return await self._backlog.add(labels[VERSION], due_in_s=due_in_s)
         for _, running in self._guards.get(asyncio.current_task(), ()):
             if running.get(KEY) == labels[KEY]:
+                # mutant: job retry
                 running.clear()  # the job is sent again, so its end is not the end of the job
         await self._backlog.fail(labels, due_in_s=due_in_s)
         return {}
@@ -196,6 +198,7 @@ class NodeMiddleware(TaskiqMiddleware):
         """End the guard of a job, and stop tracking the job unless it was queued again."""
         stack, headers = self._guards[asyncio.current_task()].pop()
         if message.labels.get(_REQUEUED) != headers.get(_REQUEUED):
+            # mutant: job requeued
             headers.clear()  # the job waits in the queue again, so it stays in the backlog
         await stack.aclose()
 

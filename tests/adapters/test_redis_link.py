@@ -615,6 +615,14 @@ class TestPreflight:
     def test_eviction_without_a_limit_and_a_new_enough_server_are_no_problem(self):
         assert problems(facts_of(version=(6, 2, 0), maxmemory_policy="allkeys-lru")) == []
 
+    def test_a_log_that_is_synced_late_is(self):
+        (problem,) = problems(facts_of(appendfsync="everysec"))
+        assert problem.hint == "set appendfsync always"
+
+    def test_a_primary_that_would_write_alone_is(self):
+        (problem,) = problems(facts_of(connected_replicas=1))
+        assert "min-replicas-to-write 1" in problem.hint
+
     def test_an_old_server_is(self):
         assert problems(facts_of(version=(6, 0, 16))) == [
             ServerProblem("error", "the server is redis 6.0.16", "use 6.2 or newer")

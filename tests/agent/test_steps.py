@@ -412,19 +412,22 @@ def listed(environment):
     return set(found.stdout.splitlines())
 
 
-def test_a_killed_pip_leaves_what_was_there(tmp_path):
+def test_a_killed_pip_leaves_what_was_there(tmp_path, monkeypatch):
     info = tmp_path / "venv" / "lib" / "python3.11" / "site-packages" / "toy-1.0.dist-info"
     info.mkdir(parents=True)
     (info / "METADATA").write_text("Metadata-Version: 2.1\nName: toy\nVersion: 1.0\n")
     (info / "RECORD").touch()
     dies = tmp_path / "venv" / "bin" / "python"
     dies.parent.mkdir()
-    dies.write_text("#!/bin/sh\nkill -9 $$\n")
+    dies.write_text(f"#!/bin/sh\nrm -r '{info}'\nkill -9 $$\n")
+    synced = []
+    monkeypatch.setattr(os, "fsync", lambda fd: synced.append(os.fstat(fd).st_size))
     dies.chmod(0o700)
     pip = Pip({"package": "toy", "venv": str(tmp_path / "venv")})
     with pytest.raises(ConfigError, match="failed with status -9"):
         asyncio.run(pip.install(context("install")))
     assert (installed(pip), looked(pip, "1.0")) == ("1.0", True)
+    assert len("1.0") in synced, "the marker of the installation would not survive a crash"
 
 
 async def cut_short(pip, environment):

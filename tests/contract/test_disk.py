@@ -131,6 +131,13 @@ time.sleep(60)
         assert disk.load() == PersistedState(f"t{saves - 2}")
         disk.close()
 
+    def test_an_unreadable_file_is_no_empty_state(self, tmp_path):
+        disk = FileDisk(tmp_path / "a")
+        (tmp_path / "a" / "state").mkdir()
+        with pytest.raises(DataError, match="cannot be read"):
+            disk.load()
+        disk.close()
+
     def test_a_growing_state_has_room(self, tmp_path):
         disk = FileDisk(tmp_path / "a")
         for size in (10, 100, 3_000, 5_000, 20_000, 100, 70_000, 1):

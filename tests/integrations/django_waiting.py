@@ -254,7 +254,8 @@ def test_a_model_that_moves_to_another_app_is_told_to_keep_its_table(app, is_ren
         wrong = then(NOTE, m.SeparateDatabaseAndState([rename], [m.DeleteModel("Note")]))
     with pytest.raises(CommandError, match='db_table="club_note", and use SeparateDatabase'):
         deploys.migrate(wrong, "--pre-deploy")
-    assert not deploys.deploy(right := with_moved_note(app, only_in_state, only_in_state))
+    right = with_moved_note(app, only_in_state, only_in_state)
+    assert not deploys.deploy(right)
     deploys.finish(right)
     assert deploys.Program(right).read() == deploys.Program(NOTE).read() == rows
 

@@ -25,7 +25,7 @@ from peerupgrade.integrations.taskiq import NodeMiddleware
 from tests.support.guide import load
 from tests.support.packages import offered
 from tests.support.values import replace
-from tests.support.waiting import until
+from tests.support.waiting import WAIT_S, until
 
 pytestmark = pytest.mark.asyncio
 
@@ -361,3 +361,22 @@ async def arq_worker(settings, store, **more):
             await asyncio.wait([running], timeout=1.0)
         await asyncio.gather(running, return_exceptions=True)
         await worker.close()
+
+
+async def test_an_arq_worker_that_stops_gives_its_job_back(store, tmp_path, monkeypatch):
+    node, _ = make_node(store, tmp_path)
+    monkeypatch.setattr(type(node), "wait_operating", lambda *_, **__: asyncio.Event().wait())
+
+    async def work(_context):
+        pytest.fail("the job has run without a node")
+
+    @NodeJobs(node).worker
+    class WorkerSettings:
+        functions = (work,)
+
+    waiting = asyncio.create_task(WorkerSettings.on_job_start(context := {}))
+    await asyncio.sleep(0)
+    waiting.cancel()  # as arq does when it stops
+    await waiting
+    with pytest.raises(asyncio.CancelledError):  # with any other error, arq gives the job up
+        await asyncio.wait_for(WorkerSettings.functions[0].coroutine(context), WAIT_S)

@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import UTC, datetime, timedelta
+from unittest.mock import AsyncMock
 
 import pytest
 import taskiq
@@ -78,6 +79,32 @@ async def test_old_jobs_end_before_their_format_goes(cluster, program):
         assert "2.0 drain-jobs" in [blocker.subject for blocker in blockers]
         await app.backlog.remove(waiting)
         await app.node.wait_migrated("2.0")
+
+
+async def test_a_job_is_forgotten_only_once_its_queue_lacks_it(cluster, program):
+    app = program("taskiq_app")
+    async with app.node:
+        await app.backlog.add("1.0", job="mail")
+        app.node.installed_changed("2.0")
+        await cluster.advance(seconds=10)
+        await app.backlog.forget(AsyncMock(return_value=True))
+        assert await jobs(app) == ["1.0"]
+        await app.backlog.forget(AsyncMock(return_value=False))
+        assert await jobs(app) == []
+
+
+async def test_a_late_job_that_leaves_its_queue_during_the_count_is_waited_for(cluster, program):
+    app = program("taskiq_app")
+
+    async def read_queues():
+        await app.backlog.add("1.0")  # a worker has just taken the job, and has failed
+        yield "mails", {VERSION: "2.0"}
+
+    app.backlog.watch(read_queues)
+    async with app.node:
+        app.node.installed_changed("2.0")
+        await cluster.advance(seconds=10)
+        assert await drain_blocker(app.node)
 
 
 async def test_a_job_that_could_not_be_sent_is_not_waited_for(cluster, program, monkeypatch):

@@ -218,7 +218,7 @@ class RedisData:
         name = self._keys_of(request.collection)[_DOCUMENTS]
         count, process = self._page_of(request), await self._process_of(connection)
         at, _, its_process = request.cursor.partition(_OF)
-        if its_process != process:
+        if its_process != process:  # mutant: scan restart
             at = _START
         cursor, flat = await connection.ask(b"HSCAN", name, at, b"COUNT", count)
         self._learn_size(request.collection, flat[1::2])

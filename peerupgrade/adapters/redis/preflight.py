@@ -131,8 +131,9 @@ def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerP
     A node logs them as it connects to each server that takes part in electing the master.
     `down_after_s` is the silence after which Sentinels replace the server.
     """
+    # mutant: isolation
     losses = _isolation(facts, down_after_s) if facts.connected_replicas else []
-    if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:
+    if facts.needs_replicas and facts.version < _COUNTS_REPLICAS:  # mutant: script replicas
         losses.append(
             ServerProblem(
                 "warning",
@@ -143,7 +144,7 @@ def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerP
         )
     # Of the cluster's keys, only the master's lock expires, and its loss just causes an election.
     spares_data = facts.maxmemory_policy.partition("-")[0] in ("", "noeviction", "volatile")
-    if facts.maxmemory_bytes > 0 and not spares_data:
+    if facts.maxmemory_bytes > 0 and not spares_data:  # mutant: eviction
         losses.append(
             ServerProblem(
                 "error",
@@ -171,7 +172,7 @@ def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProble
             )
         )
     flaws += silent_losses(facts, down_after_s)
-    if facts.appendonly is False:
+    if facts.appendonly is False:  # mutant: no log
         flaws.append(
             ServerProblem(
                 "warning",
@@ -179,7 +180,7 @@ def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProble
                 "set appendonly yes and appendfsync always",
             )
         )
-    elif facts.appendfsync not in ("always", ""):
+    elif facts.appendfsync not in ("always", ""):  # mutant: lazy log
         flaws.append(
             ServerProblem(
                 "warning",

@@ -412,7 +412,7 @@ class RedisStore:
             return reply
         # A hold (R23), an exclusion (S8) or a slot (R29) that a failover could still lose must not
         # be reported as done.
-        if isinstance(request, _ACKNOWLEDGED):
+        if isinstance(request, _ACKNOWLEDGED):  # mutant: hold durable
             return Failed(
                 f"the change was written, but only {confirmed} of {needed} replicas have confirmed"
                 " it, so a failover could lose it: bring the replicas back, then repeat the command"

@@ -115,8 +115,9 @@ class Pip:
                 self._marker.unlink()
                 return f"{wanted} in {self._venv}, as it was before"
             repairs = self._marker.exists()  # an earlier release has left half of a version
+            # mutant: pip copy
             await asyncio.to_thread(self._copy.take, f"{self._package}=={context.before}")
-            _write(self._marker, context.before)
+            _write(self._marker, context.before)  # mutant: pip marker
         try:
             async with self._pip:
                 await self._run(context.version, *(["--force-reinstall"] if repairs else []))
@@ -200,4 +201,4 @@ def _check_room(wheels: Path) -> None:
 
 def _write(path: Path, text: str) -> None:
     """Write a text file atomically and durably, because the power may fail while pip runs."""
-    replace_text(path, text, durable=True)
+    replace_text(path, text, durable=True)  # mutant: sync marker

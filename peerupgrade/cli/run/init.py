@@ -78,7 +78,7 @@ def init(
     settings = directory.resolve() / "peerupgrade.toml"
     unit = settings.with_name("peerupgrade.service")
     for path in (settings, unit):
-        if path.exists():
+        if path.exists():  # mutant: init file
             raise ConfigError(f"{path} exists", hint="name another directory, or remove it")
     default = {"name": host_name()}
     answers = {

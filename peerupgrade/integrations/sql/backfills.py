@@ -77,20 +77,21 @@ class Registered:
         known, release = state.ledger, self.release
         if answer := known.get(Note.QUESTION, release, self.name):
             return answer != backfill_record.RUN
+        # mutant: backfill gap
         if is_active and backfill_record.has_gap(known, release, self.name, state.masters):
             return True
         begun = known.named(Note.BACKFILL, release).keys()
         if self.name in begun:
             return False
-        if known.get(Note.RELEASE, release) == Filling.DONE:
+        if known.get(Note.RELEASE, release) == Filling.DONE:  # mutant: backfill late
             return True
         has_expansion = any(
             one.phase == EXPAND and not one.contracts for one in self.history.of(self.version)
         )
-        if is_active and has_expansion and self.is_unrecorded(state):
+        if is_active and has_expansion and self.is_unrecorded(state):  # mutant: backfill unrecorded
             return True
         former_names = begun - {one.name for one in registered if one.version == self.version}
-        return bool(former_names) and (is_active or self.is_ungated())
+        return bool(former_names) and (is_active or self.is_ungated())  # mutant: backfill renamed
 
     def is_ungated(self) -> bool:
         """Return True if this release uses the new columns whatever the acting version is.

@@ -108,7 +108,7 @@ class Contractions:
             return _still_mapped(column)
         if wait := backfill_record.unfinished(known, revision.release):  # mutant: backfill first
             return wait
-        if work.unfilled(known, [revision.id]):
+        if work.unfilled(known, [revision.id]):  # mutant: drop unfilled
             return Wait(
                 "its new columns are not filled. Run `alembic upgrade head`", needs_operator=True
             )
@@ -120,6 +120,7 @@ class Contractions:
             if earlier is not revision and earlier.id in ancestors and known.is_due(earlier.id):
                 if reason := dependency(revision.script, own, earlier.script, known):
                     return Wait(f"it cannot overtake {earlier.id}, because {reason}")
+                # mutant: same release
                 if not own.is_complete or earlier.release == revision.release:
                     return Wait(f"it follows {earlier.id}")
         return None
@@ -139,7 +140,7 @@ class Contractions:
             unmapped_ms = str(limits.now_ms)
             ledger.erase(connection, revision.id, Note.MAPPED, name=member)
             ledger.write(connection, Note.UNMAPPED, revision.id, unmapped_ms)
-        if present := sorted(models.keys() & limits.members):
+        if present := sorted(models.keys() & limits.members):  # mutant: member maps
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
         cleared_ms = int(known.get(Note.CLEARED, revision.id) or limits.now_ms)
         delay_ms = self._history.delay_ms(revision)  # mutant: contract_after
@@ -148,6 +149,7 @@ class Contractions:
         # mutant: divided drop
         if limits.is_divided:  # a member without the revision cannot have noted its models
             return limits.doubt
+        # mutant: unmapped bake
         return None if unmapped_ms is None else limits.bake_wait(int(unmapped_ms))
 
     def _run(self, revision: Revision, fence: Fence) -> None:

@@ -346,7 +346,7 @@ class Collection:
         self._check_size(wire)
         for change, put in zip(changes, wire, strict=True):
             if isinstance(put, Put):
-                self._warn_of_loss(change, put)
+                self._warn_of_loss(change, put)  # mutant: changed value
         return origin, operating, await self._ask(Write(origin, self.name, wire))
 
     def _check_size(self, wire: Sequence[Put | Delete]) -> None:
@@ -439,9 +439,9 @@ class _Change:
 
     def encode(self, formats: Formats, target: str) -> Put | Delete:
         if self.delete:
-            return Delete(self.key, self.expect)
+            return Delete(self.key, self.expect)  # mutant: delete stamp
         payload = formats.encode(self.value, self.format, target)
-        return Put(self.key, target, payload, self.ttl_ms, self.expect)
+        return Put(self.key, target, payload, self.ttl_ms, self.expect)  # mutant: put stamp
 
 
 class WriteBatch:
@@ -501,6 +501,6 @@ class WriteBatch:
             DataError: A value cannot be converted or stored.
         """
         changes = tuple(self._changes)
-        stamps = await self._collection.write(changes)
+        stamps = await self._collection.write(changes)  # mutant: kept batch
         del self._changes[: len(changes)]  # only now, so that a failed commit can be repeated
         return stamps

@@ -161,6 +161,7 @@ class Formats:
             payload = self._encode(value, end)
         except Exception as error:  # noqa: BLE001 - whatever the codec raises parks the document
             reason = masked(f"{type(error).__name__}: {error}")[:_ERROR_CHARS_MAX]
+            # mutant: failed codec
             return Conversion(key, document.format, document.stamp, error=reason)
         return Conversion(key, document.format, document.stamp, payload)
 
@@ -183,7 +184,7 @@ class Formats:
         except Exception as error:  # noqa: BLE001 - codecs may raise anything
             reason = masked(f"{type(error).__name__}: {error}")
             return f"the downgrade failed: {reason}"[:_ERROR_CHARS_MAX]
-        if types.decode(payload) == types.decode(older.payload):
+        if types.decode(payload) == types.decode(older.payload):  # mutant: lossy downgrade
             return ""
         return "the downgrade returns a different value than the original"
 
@@ -202,7 +203,7 @@ class Formats:
                 payload = self.encode(changed, newer.format, older)
                 back = self._decode(StoredDocument(older, 0, payload), newest)
                 if back.get(name) != changed[name]:
-                    unkept.add(str(name))
+                    unkept.add(str(name))  # mutant: unkept field
             except Exception:  # noqa: BLE001, S112 - codecs may refuse the changed value
                 continue
         return unkept

@@ -1,5 +1,6 @@
 """Keys, keyrings and their file."""
 
+import fcntl
 import os
 import stat
 
@@ -139,6 +140,12 @@ class TestFile:
                 file.save(BOTH)
         assert names(file.load()) == names(KEYRING)
         assert list(file.path.parent.iterdir()) == [file.path]
+
+    def test_a_second_editor_has_to_wait(self, file):
+        other = os.open(file.path.parent, os.O_RDONLY)
+        with file.editing(), pytest.raises(BlockingIOError):
+            fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        os.close(other)
 
     def test_a_change_is_seen_once(self, file):
         file.save(KEYRING)

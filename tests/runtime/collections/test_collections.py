@@ -44,6 +44,8 @@ async def test_everything_that_a_collection_can(cluster):
     with pytest.raises(ConflictError, match="'k' of 'notes' has stamp 1, not 0"):
         await notes.put("k", note("x"), expect=0)
     await notes.put("k", note("three"), expect=record.stamp)
+    with pytest.raises(ConflictError):
+        await notes.delete("k", expect=record.stamp)
     batch = notes.batch()
     batch.put("l", note("four"))
     batch.put("m", note("five"), ttl_s=0.05)

@@ -2,10 +2,12 @@
 
 import io
 import json
+import os
 import shutil
 import socket
+import sqlite3
 import sys
-from contextlib import AsyncExitStack, chdir, redirect_stdout
+from contextlib import AsyncExitStack, chdir, closing, redirect_stdout
 from itertools import product
 
 import pytest
@@ -119,3 +121,15 @@ def test_an_empty_database_needs_no_extra(url, monkeypatch):  # noqa: F811
     sql(url, 'INSERT INTO "A b" VALUES (1)')
     with pytest.raises(NotTestedError, match="has data in the table A b"):
         refuse_inherited_data({})
+
+
+@pytest.mark.asyncio
+async def test_the_commands_get_a_copy_of_a_file_with_data(tmp_path, monkeypatch):
+    with closing(sqlite3.connect(tmp_path / "db")) as database:
+        database.executescript("CREATE TABLE item AS SELECT 7")
+    monkeypatch.setenv("DATABASE", str(tmp_path / "db"))
+    async with AsyncExitStack() as stack:
+        stand_ins = StandIns(tmp_path, stack)
+        stand_ins.choose({}, lambda _: True, os.environ.keys() - {"DATABASE"}, may_destroy=False)
+        given = (await stand_ins.open())["DATABASE"]
+    assert not (tmp_path / "db").samefile(given)

@@ -87,7 +87,7 @@ class StandIns:
                     copies[location] = self._directory / f"shell-{len(copies)}-{location.name}"
                     await asyncio.to_thread(_copy, name, location, copies[location])
                 self._copies[name] = copies[location], copies[location].stat().st_mtime_ns
-                variables[name] = with_file(value, copies[location])
+                variables[name] = with_file(value, copies[location])  # mutant: shell file
         return variables
 
     async def _listen(self, name: str, url: str) -> str:
