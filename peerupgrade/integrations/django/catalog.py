@@ -5,6 +5,7 @@ Django's introspection would miss tables in other schemas, and names that were s
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from django.db import transaction
@@ -54,9 +55,7 @@ def not_null_columns(connection: Any, table: str) -> set[str]:
 
 def mere_writers(connection: Any, table: str) -> list[tuple[str, bool]]:
     """Return each role of PostgreSQL that uses a table but may not alter it, and if it is ours."""
-    with connection.cursor() as cursor:
-        cursor.execute(_MERE_WRITERS, [connection.ops.quote_name(table)])
-        return list(cursor.fetchall())
+    return _ask(connection, _MERE_WRITERS, [connection.ops.quote_name(table)])
 
 
 def restrictions(connection: Any, place: Place, default: str | None) -> list[catalog.Dependent]:
@@ -95,18 +94,16 @@ def casualties(connection: Any, dropped: set[Place]) -> str:
 
 def asking(connection: Any) -> catalog.Ask:
     """Return the function with which the shared inspection runs its queries."""
+    return partial(_ask, connection)
 
-    def ask(sql: str) -> list[Any]:
-        with connection.cursor() as cursor:
-            cursor.execute(sql)
-            return list(cursor.fetchall()) if cursor.description else []
 
-    return ask
+def _ask(connection: Any, sql: str, values: list[str] | None = None) -> list[Any]:
+    with connection.cursor() as cursor:
+        cursor.execute(sql, values)
+        return list(cursor.fetchall()) if cursor.description else []
 
 
 def _columns(connection: Any, table: str) -> list[tuple[str, str | None, bool, bool]]:
     if connection.vendor not in VENDORS:
         return []
-    with connection.cursor() as cursor:
-        cursor.execute(_QUERIES[connection.vendor], [connection.ops.quote_name(table)])
-        return list(cursor.fetchall())
+    return _ask(connection, _QUERIES[connection.vendor], [connection.ops.quote_name(table)])

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable, Container, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from datetime import date, datetime
 from typing import Any, NoReturn
 
@@ -89,9 +89,8 @@ def keeping_defaults(connection: Any, tables: Container[str] = ()) -> Iterator[N
     if connection.vendor in VENDORS:
         connection.SchemaEditorClass = type("Editor", (_Editor, original), {"tables": tables})
     try:
-        with ExitStack() as stack:
-            if connection.vendor == "postgresql":
-                stack.enter_context(connection.execute_wrapper(_retyping))
+        is_postgresql = connection.vendor == "postgresql"
+        with connection.execute_wrapper(_retyping) if is_postgresql else nullcontext():
             yield
     finally:
         connection.SchemaEditorClass = original

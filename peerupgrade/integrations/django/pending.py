@@ -19,7 +19,6 @@ from django.db import connections, migrations, router
 from django.db.migrations.executor import MigrationExecutor
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
-from django.db.migrations.state import ProjectState
 
 from peerupgrade.core.raising.contractions import Wait
 from peerupgrade.errors import ConfigError
@@ -97,14 +96,12 @@ def post_deploy_migrations(database: str) -> list[Migration]:
 
 def removed_but_mapped() -> list[str]:
     """Return what the migrations remove but this process uses. The database is not asked."""
-    loader, removed = MigrationLoader(None), set()
-    graph, state = loader.graph, ProjectState(real_apps=loader.unmigrated_apps)
-    for key in dict.fromkeys(
-        key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf)
-    ):
-        for operation in graph.nodes[key].operations:
-            removed |= freed_by(operation, key[0], state)
-            operation.state_forwards(key[0], state)
+    history, removed = History(None), set()
+    state = history.state()  # without a database, it is empty
+    for migration in history.ordered:
+        for operation in migration.operations:
+            removed |= freed_by(operation, migration.app_label, state)
+            operation.state_forwards(migration.app_label, state)
     removed &= _mapped_places(apps.get_models(include_auto_created=True)).keys()
     for model in state.models.values() if removed else ():
         if model.options.get("managed", True):  # a later migration may have used the name again

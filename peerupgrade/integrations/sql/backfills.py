@@ -60,10 +60,8 @@ class Registered:
 
     def may_be_needed(self, state: State) -> bool:
         """Return True if the database has the backfill's columns, and they may be unfilled."""
-        filling, revisions = (
-            state.ledger.get(Note.RELEASE, self.release),
-            self.history.of(self.version),
-        )
+        filling = state.ledger.get(Note.RELEASE, self.release)
+        revisions = self.history.of(self.version)
         if self.is_over(state) or filling == Filling.NEEDLESS or not state.applied:
             return False
         if any(one.phase == EXPAND and state.lacks(one) for one in revisions):

@@ -112,10 +112,8 @@ class Contractions:
             return Wait(
                 "its new columns are not filled. Run `alembic upgrade head`", needs_operator=True
             )
-        own, ancestors = (
-            due_footprint(revision.script, known),
-            self._history.ancestry([revision.id]),
-        )
+        own = due_footprint(revision.script, known)
+        ancestors = self._history.ancestry([revision.id])
         for earlier in self._history.revisions:  # mutant: drop order
             if earlier is not revision and earlier.id in ancestors and known.is_due(earlier.id):
                 if reason := dependency(revision.script, own, earlier.script, known):
@@ -132,10 +130,8 @@ class Contractions:
         known: Ledger,
         limits: ContractionLimits,
     ) -> Wait | None:
-        models, unmapped_ms = (
-            known.named(Note.MAPPED, revision.id),
-            known.get(Note.UNMAPPED, revision.id),
-        )
+        models = known.named(Note.MAPPED, revision.id)
+        unmapped_ms = known.get(Note.UNMAPPED, revision.id)
         for member in models.keys() - limits.members:
             unmapped_ms = str(limits.now_ms)
             ledger.erase(connection, revision.id, Note.MAPPED, name=member)

@@ -318,10 +318,8 @@ class SqlDatabase:
         with_backfills = {backfill.version for backfill in self.backfills}
         for revision in self._history.revisions:
             filling = Filling.DONE if revision.version in with_backfills else Filling.NONE_KNOWN
-            is_open = state.ledger.get(Note.RELEASE, revision.release) in {
-                Filling.OPEN,
-                Filling.NONE_KNOWN,
-            } - {filling}
+            noted = state.ledger.get(Note.RELEASE, revision.release)
+            is_open = noted in (Filling.OPEN, Filling.NONE_KNOWN) and noted != filling
             if is_open and revision.version in active and not revision.is_retired:
                 await self._write(Note.RELEASE, revision.release, filling)
 
@@ -397,9 +395,7 @@ class SqlDatabase:
         return hook
 
     async def _apply(self, revision: Revision, fence: Fence) -> None:
-        await self._connected(
-            lambda connection: self._history.apply(connection, revision.id, fence)
-        )
+        await self._connected(partial(self._history.apply, revision=revision.id, fence=fence))
 
     async def expand(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Apply the expansions of a version before the acting version rises to it."""

@@ -56,7 +56,6 @@ class PostgreSQL(Statements):
 
     @cached_property
     def catalog(self) -> PostgreSQLCatalog:
-        """The catalog of the table."""
         return PostgreSQLCatalog(self.connection, self.change)
 
     @cached_property
@@ -88,7 +87,6 @@ class PostgreSQL(Statements):
         return f"(({value}) IS NOT DISTINCT FROM NULL)"
 
     def as_stored(self, value: str, type_: str) -> str:
-        """Return an expression for a value as a column of some type would keep it."""
         return f"CAST(({value}) AS {uncollated(type_)})"
 
     def is_same(self, column: str, stored: str) -> str:
@@ -97,7 +95,6 @@ class PostgreSQL(Statements):
         return f"CASE WHEN {differs(column, stored)} THEN {is_equal} ELSE true END"
 
     def briefly(self, work: Callable[[], _T]) -> _T:
-        """Do some work as a whole, and give way to the application if it needs a lock."""
         return table_locks.briefly(self.connection, work)
 
     def lock(self) -> None:
@@ -117,7 +114,6 @@ class PostgreSQL(Statements):
         return self.briefly(read)
 
     def expand(self) -> None:
-        """Add the new column and the trigger."""
         change = self.change
         for index in change.new_indexes:
             if len(index.name.encode()) > _NAME_BYTES_MAX or self._exists(index.name):
@@ -245,7 +241,6 @@ class PostgreSQL(Statements):
             self.run(f"DROP INDEX {self._how} IF EXISTS {self.qualified(index.name)}")
 
     def finish(self) -> None:
-        """Give the filled column its constraints and indexes; none of them if that fails."""
         check, drop = f"CONSTRAINT {self.trigger}", f"DROP CONSTRAINT IF EXISTS {self.trigger}"
         try:
             self.build(self.change.new_indexes)
@@ -266,7 +261,6 @@ class PostgreSQL(Statements):
             self.run(f"ANALYZE {self.table} ({self.new})")
 
     def seal(self, is_kept: str) -> bool:
-        """Refuse writes to the old column that violate a condition."""
         self._replace_function(self._sync.body(is_filled=True, is_kept=is_kept))
         return True
 
@@ -291,7 +285,6 @@ class PostgreSQL(Statements):
                 self._alter(f"ALTER {self.new} DROP DEFAULT")  # that of its domain applies again
 
     def undo(self) -> None:
-        """Take back `expand` or `release`."""
         if self.change.new:
             self._drop(self.new)
             return

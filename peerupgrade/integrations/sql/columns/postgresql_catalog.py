@@ -104,11 +104,9 @@ class PostgreSQLCatalog(Catalog):
         return bool(self.connection.scalar(query, {"name": uncollated(type_)}))
 
     def names(self) -> list[str]:
-        """Return the names of the columns that can be written."""
         return [column.attname for column in self.ask(_WRITABLE)]
 
     def describe(self) -> Column:
-        """Return the old column, or raise `ConfigError` for something that would be lost."""
         change, column = self.change, self.column(self.change.old)
         if column is None:
             raise change.refusal(
@@ -166,7 +164,6 @@ class PostgreSQLCatalog(Catalog):
         ]
 
     def check_shared_use(self, ignored: Iterable[str]) -> None:
-        """Raise `ConfigError` if two releases could not write the old and the new column."""
         change, before = self.change, self.change.before
         for link in catalog.replication(asking(self.connection), self.table):
             if link.kind == catalog.SUBSCRIPTION:  # mutant: subscriber
@@ -198,7 +195,6 @@ class PostgreSQLCatalog(Catalog):
                 ) from None
 
     def dependents(self) -> list[Dependent]:
-        """Return what needs the old column now."""
         change, before = self.change, self.change.before
         carried = set(before.indexes) & set(self._plain_indexes()) if change.new else ()
         found = [
@@ -222,11 +218,9 @@ class PostgreSQLCatalog(Catalog):
         return list(dict.fromkeys(found))
 
     def restrictions(self, omitted: Collection[str]) -> list[Dependent]:
-        """Return the checks and indexes that may reject rows without some removed columns."""
         return catalog.restrictions(asking(self.connection), self.table, omitted)
 
     def rules(self, column: str) -> tuple[bool, bool] | None:
-        """Return whether a column is NOT NULL, and whether it has a default; None if it is gone."""
         found = self.column(column)
         return found and (
             found.attnotnull,
@@ -237,10 +231,8 @@ class PostgreSQLCatalog(Catalog):
         """Write one row of the table in each way, and roll that back."""
         table, results = self.table, {}
         columns = [column for column in self.ask(_WRITABLE) if column.attname not in omitted]
-        row, names = (
-            f"ctid = (SELECT ctid FROM {table} LIMIT 1)",
-            listed(one.attname for one in columns),
-        )
+        row = f"ctid = (SELECT ctid FROM {table} LIMIT 1)"
+        names = listed(one.attname for one in columns)
         same = ", ".join(
             f"{quoted(name)} = {quoted(name)}" for name, is_plain in columns if is_plain
         )

@@ -32,11 +32,9 @@ class SQLite(Statements):
 
     @property
     def catalog(self) -> SQLiteCatalog:
-        """The catalog of the table."""
         return SQLiteCatalog(self.connection, self.change)
 
     def is_null(self, value: str) -> str:
-        """Return the condition that a value is missing."""
         return f"(({value}) IS NULL)"
 
     def as_stored(self, value: str, type_: str) -> str:
@@ -44,7 +42,6 @@ class SQLite(Statements):
         return f"+({value})"
 
     def is_same(self, column: str, stored: str) -> str:
-        """Return the condition that a column has exactly some value."""
         return f"({column} IS {stored} COLLATE BINARY)"
 
     def lock(self) -> None:
@@ -52,11 +49,9 @@ class SQLite(Statements):
         self.run(f"DELETE FROM {NOTES.name} WHERE 0")
 
     def read(self, query: Callable[[], _T]) -> _T:
-        """Run a query."""
         return query()
 
     def briefly(self, work: Callable[[], _T]) -> _T:
-        """Do some work as a whole."""
         self.run("SAVEPOINT peerupgrade")
         try:
             # A transaction that has read first cannot wait for the lock to write.
@@ -89,7 +84,6 @@ class SQLite(Statements):
             self.run("PRAGMA writable_schema = RESET")
 
     def expand(self) -> None:
-        """Add the new column and the triggers."""
         self._redefine(self.change.old, is_required=False, default=self.change.before.default)
         self.run(f"ALTER TABLE {self.table} ADD COLUMN {self.new} {self.change.type}")
         self.restore_triggers()
@@ -179,7 +173,6 @@ class SQLite(Statements):
         self._redefine(self.change.old, is_required=self.change.before.is_required, default=default)
 
     def contract(self) -> None:
-        """Drop the triggers and the old column."""
         change = self.change
         self._drop(self.old, list(self.catalog.plain_indexes()))
         if change.new:
@@ -188,7 +181,6 @@ class SQLite(Statements):
             )
 
     def undo(self) -> None:
-        """Take back `expand` or `release`."""
         if self.change.new:
             self._drop(self.new, self.change.new_indexes)
         self._set_old_default(self.change.before.default)

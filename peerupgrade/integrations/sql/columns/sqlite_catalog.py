@@ -36,11 +36,9 @@ class SQLiteCatalog(Catalog):
         return str(self.connection.scalar(sa.text(query), {"name": self.change.table}))
 
     def names(self) -> list[str]:
-        """Return the names of the columns that can be written."""
         return [column.name for column in self.columns() if not column.hidden]
 
     def describe(self) -> Column:
-        """Return the old column, or raise `ConfigError` for something that would be lost."""
         change = self.change
         if change.schema:
             raise change.refusal("it is in an attached database")
@@ -91,7 +89,6 @@ class SQLiteCatalog(Catalog):
         return [Dependent("a foreign key of", table) for table in tables]
 
     def check_shared_use(self, _ignored: Iterable[str]) -> None:
-        """Raise `ConfigError` if two releases could not write the old and the new column."""
         change = self.change
         if keys := self._incoming_keys():  # mutant: incoming key
             raise change.refusal(f"it is used by {keys[0]}")
@@ -127,7 +124,6 @@ class SQLiteCatalog(Catalog):
             )
 
     def dependents(self) -> list[Dependent]:
-        """Return what needs the old column now."""
         change = self.change
         carried = [
             index
@@ -141,7 +137,6 @@ class SQLiteCatalog(Catalog):
         return []
 
     def rules(self, column: str) -> tuple[bool, bool] | None:
-        """Return whether a column is NOT NULL, and whether it has a default; None if it is gone."""
         found = (one for one in self.columns() if one.name == column)
         return next(((bool(one.notnull), one.dflt_value is not None) for one in found), None)
 
