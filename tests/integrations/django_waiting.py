@@ -375,6 +375,13 @@ def test_rows_of_the_old_release_get_their_own_tokens(token):
     assert len({item.new for item in items(required).all()} - {None}) == 6
 
 
+def test_rows_get_their_own_tokens_if_an_override_makes_the_field_required_at_once():
+    optional = running(then(running(), add(models.UUIDField(null=True))))
+    required = then(optional, m.AlterField("item", "new", models.UUIDField(default=uuid.uuid4)))
+    assert deploys.deploy(then(then(required, NOTHING, stage=LATE), update(fax="")))
+    assert len({item.new for item in items(required).all()} - {None}) == 4
+
+
 def test_a_placeholder_is_not_kept_for_a_token():
     token = m.AlterField("item", "new", models.TextField(default=uuid.uuid4))
     assert "no default that suits" in deploys.deploy(

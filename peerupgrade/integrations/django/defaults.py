@@ -158,6 +158,10 @@ class _Editor(BaseDatabaseSchemaEditor):
             default = self._default_of(new)
         elif is_shared and old.null and not new.null:
             default = self._default_of(new) or default
+            if is_token(new) and type(old) is type(new):
+                self.fill(model, new)  # mutant: early token
+                if self.connection.vendor == "postgresql":
+                    self.connection.check_constraints()  # pending checks would forbid ALTER TABLE
         with self._keeping(model, new, default):
             super().alter_field(model, old, new, strict)
 

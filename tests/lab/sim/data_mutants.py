@@ -40,6 +40,7 @@ DATA_MUTANTS = [
     Mutant("orphans", "a revert deletes rows of the new release", "True"),
     Mutant("unique default", "a constant default stays on a unique column", part="unique new old"),
     Mutant("own token", "rows share a token", "False"),
+    Mutant("early token", "rows share a token after an override"),
     Mutant("newer table", "an old release rebuilds a newer table", "False"),
     Mutant("mapped field", "a column that a model maps is dropped", "False"),
     Mutant("other models", "the models of other members do not count", part="still_used"),
