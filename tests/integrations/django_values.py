@@ -69,7 +69,7 @@ class Author:
         self.random, self.tokens, self.has_view = random.Random(seed), [], False
         self.names = (f"f{first}{second}" for first in "qx" for second in "abcdefghijklm")
         self.facts = {name: [name] for _, name in zip(range(7), self.names, strict=False)}
-        self.copies = set()
+        self.copies, self.may_wait = set(), set()
         self.guarded = self.random.sample(list(self.facts), 4)
         guards = GUARDS if connection.vendor == "postgresql" else GUARDS[:2]
         self.migrations = then(
@@ -129,6 +129,19 @@ class Author:
         self.write(m.AddField("item", new, number()))
         self.write(self.copy(old, new), stage=Stage.POST_DEPLOY)
         yield Release(self)
+        yield from self.switch(fact, old, new)
+
+    def move_through_another_column(self, fact, old):
+        """The author forgets that the second copy has to wait, too."""
+        self.facts[fact] = [old, between := next(self.names), new := next(self.names)]
+        self.write(*(m.AddField("item", name, number()) for name in (between, new)))
+        self.write(self.copy(old, between), stage=Stage.POST_DEPLOY)
+        self.may_wait.add(f"m{len(self.migrations)}")
+        self.write(self.copy(between, new))
+        yield Release(self)
+        yield from self.switch(fact, old, new)
+
+    def switch(self, fact, old, new):
         self.facts[fact] = [new, old]
         self.write(NOTHING)
         self.write(NOTHING, stage=Stage.POST_DEPLOY)
@@ -149,7 +162,8 @@ class Author:
     def history(self):
         yield Release(self)
         edits = [self.remove, self.move_at_once, self.move_as_the_guide_says, self.add_token]
-        for edit in self.random.sample(edits * 2, 5):
+        chosen = [*self.random.sample(edits * 2, 4), self.move_through_another_column]
+        for edit in self.random.sample(chosen, 5):
             fact = self.random.choice(list(self.facts))
             yield from edit(fact, self.facts[fact][0])
 
@@ -175,9 +189,10 @@ class Users:
                 self.accepted[item.pk] = facts
 
     def save_again(self, release):
-        """Load and save every item, which spreads an outdated value to the fact's other column."""
+        """Load and save items, which spreads an outdated value. The others still need the copy."""
+        some = release.items.filter(pk__in=[key for key in self.accepted if key % 3])
         for read, *others in release.facts.values():
-            release.items.update(**dict.fromkeys(others, models.F(read)))
+            some.update(**dict.fromkeys(others, models.F(read)))
 
     def check(self, release):
         rows = {row["id"]: row for row in release.items.values()}
@@ -209,6 +224,7 @@ class Operator:
         author, self.users, self.is_patient = Author(seed), Users(seed), is_patient
         self.history, self.copies = list(author.history()), author.copies
         self.running, self.settings = self.history[0], {}
+        self.may_wait = author.may_wait
 
     def refusal_of(self, release):
         try:
@@ -234,6 +250,10 @@ class Operator:
             sql(f"{drop} {rule[2]}")
             return "drop the rule"
         if self.is_patient:
+            for name, line in re.findall(r"(?m)^  club\.(\w+) .*\n.*too, with `(.*?)`", refusal):
+                if name in self.may_wait:
+                    exec(f"edited.{line}", {"Stage": Stage, "edited": new.migrations["club", name]})
+                    return "wait, too"
             if "Deploy again once that has run" in refusal:
                 attended(deploys.finish, self.running)
                 return "wait"
@@ -285,6 +305,8 @@ def test_every_accepted_write_is_found_in_the_end(seed, is_patient):
             operator.users.write(new)
             operator.users.check(new)
     assert deploys.recorded() == set(last.migrations)
+    for name in operator.may_wait if is_patient else ():
+        assert last.migrations["club", name].stage is Stage.POST_DEPLOY
 
 
 @pytest.mark.parametrize("is_skipped", [False, True])

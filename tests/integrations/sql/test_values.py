@@ -3,9 +3,10 @@
 Each release changes one field of a table. It is either refused with nothing changed, or both
 releases can write until the drop, every accepted value is found afterwards, and no view is gone.
 The new release writes from the moment at which a node would let it serve. Some databases try
-to skip a release, and some copies are refused; the test then does what the refusal says.
+to skip a release, and some changes are refused; the test then does what the refusal says.
 """
 
+import os
 import re
 from collections import Counter
 from contextlib import suppress
@@ -21,6 +22,7 @@ from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.columns import batches
 from tests.integrations.sql.conftest import Project
 
+MANY = [int(end) for end in os.environ.get("SEEDS", "0-100").split("-")]
 # In all statements, @ stands for the name of the field.
 ADD, REMOVE = "ALTER TABLE item ADD @_new integer", "remove_column('item', '@')"
 TABLE = "t = sa.table('item', sa.column('@'), sa.column('@_new'))"
@@ -42,10 +44,15 @@ RULES = [
     "CREATE UNIQUE INDEX @_rule ON item (@) WHERE id > 0",
     "CREATE UNIQUE INDEX @_rule ON item (coalesce(@, 0))",
     "CREATE INDEX @_rule ON item (@) WHERE @ > 5",
-    "CHECK (@ > 0)",
-    "CHECK (@ >= 0)",
-    "CHECK (@ IS NOT NULL OR id < 9)",
+    "CONSTRAINT @_rule CHECK (@ > 0)",
+    "CONSTRAINT @_rule CHECK (@ >= 0)",
+    "CONSTRAINT @_rule CHECK (@ IS NOT NULL OR id < 9)",
 ]
+DROP_CHECK = [  # it runs again after a downgrade
+    "if '@_rule' in str(sa.inspect(op.get_bind()).get_check_constraints('item')):",
+    "    with op.batch_alter_table('item') as batch: batch.drop_constraint('@_rule')",
+]
+KEEP_VIEWS = "PRAGMA legacy_alter_table = ON"  # or SQLite cannot rebuild a table that has a view
 KINDS = ["rename", "convert", "remove", "remove with default", "drop", "copy", "copy and drop"]
 
 
@@ -60,7 +67,7 @@ class History:
         self.kinds = {field: self.random.choice(KINDS) for field in ("price", "weight", "stock")}
         self.rules = {field: self.random_rule(kind) for field, kind in self.kinds.items()}
         rules = [rule.replace("@", field) for field, rule in self.rules.items()]
-        checks = [rule for rule in rules if rule.startswith("CHECK")]
+        checks = [rule for rule in rules if "CHECK" in rule]
         parts = ", ".join([*(f"{field} integer" for field in self.old), *checks])
         table = f"CREATE TABLE item (id integer PRIMARY KEY, {parts})"
         project.add("first", table, *(rule for rule in rules if rule not in checks))
@@ -116,14 +123,15 @@ class History:
             "copy and drop": (100, [apart, drop]),
         }[kind]
 
-    def deploy(self, field):
+    def deploy(self, field, first_lines=()):
         project, old, kind = self.project, self.old, self.kinds[field]
         (unit, revisions), head, columns = self.revisions(kind), project.head, self.columns()
         new = {name: place for name, place in old.items() if name != field}
         new |= {field: (f"{field}_new", unit)} if unit else {}
         for number, (phase, lines) in enumerate(revisions):
             label = {phase: "cents"} if phase else {}
-            project.add(f"{field}{number}", *(one.replace("@", field) for one in lines), **label)
+            code = lines if number else [*first_lines, *lines]
+            project.add(f"{field}{number}", *(one.replace("@", field) for one in code), **label)
         self.write(old)
         try:
             if is_skipped := self.random.random() < 0.5:
@@ -150,12 +158,13 @@ class History:
         self.check(old)
         if "use replace_column" in refusal:
             self.kinds[field] = "convert"
-        elif "may reject" in refusal and "INDEX" in self.rules[field]:
-            self.run(f"DROP INDEX {field}_rule")
-            self.rules[field] = HARMLESS[0]
-        else:
-            return ["refused"]
-        return ["refused", "followed", *self.deploy(field)]
+            return ["replaced a copy", *self.deploy(field, first_lines)]
+        assert re.search(f"{field}_rule.*(earlier in the revision|remove that first)", refusal)
+        rule, self.rules[field] = self.rules[field], HARMLESS[0]
+        if "INDEX" in rule:
+            return ["dropped an index", *self.deploy(field, ["DROP INDEX IF EXISTS @_rule"])]
+        lines = DROP_CHECK if self.is_postgresql else [KEEP_VIEWS, *DROP_CHECK]
+        return ["dropped a check", *self.deploy(field, lines)]
 
     def reuse(self, field):
         self.project.add(f"{field}_again", f"ALTER TABLE item ADD {field} integer")
@@ -223,8 +232,8 @@ def outcomes_of(seed, project):
 @pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 @pytest.mark.parametrize(
     "seeds",
-    [range(2), pytest.param(range(2, 100), marks=pytest.mark.trial)],
-    ids=lambda seeds: f"from {seeds.start}",
+    [(2, 4), pytest.param(range(*MANY), marks=pytest.mark.trial)],
+    ids=["few", "many"],
 )
 def test_every_accepted_write_is_found_in_the_end(dialect, seeds, request, tmp_path):
     outcomes, failures = Counter(), []
@@ -240,4 +249,5 @@ def test_every_accepted_write_is_found_in_the_end(dialect, seeds, request, tmp_p
     print(dialect, dict(outcomes), f"{len(failures)} failed")
     if failures:
         raise ExceptionGroup("histories have harmed a release", failures)
-    assert outcomes.keys() >= {"dropped", "refused", "followed", "caught up"}
+    followed = {"replaced a copy", "dropped an index", "dropped a check", "caught up"}
+    assert outcomes.keys() >= {"dropped", *followed}
