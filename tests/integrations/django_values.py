@@ -273,6 +273,7 @@ class Operator:
             return "stop" if must_stop else "accept errors"
         assert "stop the old release, and run plain `migrate`" in refusal
         attended(deploys.migrate, new)
+        self.users.shared_tokens |= set(new.tokens) - set(self.running.tokens)  # as Django alone
         return "stop"
 
     def deploy(self, new):
