@@ -110,6 +110,10 @@ SAFE = {
     "late as a whole": then(
         FIRST, m.AlterUniqueTogether("item", set()), m.RemoveField("item", "owner"), stage=LATE
     ),
+    "renamed in the advised order": then(
+        then(FIRST, m.AlterField("item", "fax", models.TextField(default="", db_column="fax"))),
+        m.RenameField("item", "fax", "telefax"),
+    ),
     "written by django-syzygy": then(
         then(FIRST, syzygy.AddField("item", "new", models.IntegerField(default=1))),
         syzygy.PostAddField("item", "new", models.IntegerField(default=1)),
@@ -123,7 +127,7 @@ NAMED = {
     "uses the table club_label": then(
         FIRST, m.RenameModel("Label", "Badge"), m.CreateModel("Label", [ID])
     ),
-    'db_column="fax"': then(FIRST, m.RenameField("item", "fax", "telefax")),
+    'db_column="fax". To rename': then(FIRST, m.RenameField("item", "fax", "telefax")),
     'db_table="club_item"': then(FIRST, NO_FAX, m.RenameModel("Item", "Thing")),
     "another type": then(FIRST, m.AlterField("item", "size", models.TextField(null=True))),
     "no default that suits": then(FIRST, add(models.UUIDField(default=uuid.uuid4))),
@@ -133,6 +137,9 @@ NAMED = {
     ),
     "needs club.m1 (Remove field fax": then(
         then(FIRST, NO_FAX), add(models.IntegerField(default=1), "fax")
+    ),
+    "Either way erases the removed values. To rename": then(
+        FIRST, NO_FAX, add(models.TextField(null=True, db_column="fax"))
     ),
     "Use another name": then(
         FIRST, add(models.TextField(default="")), NO_FAX, m.RenameField("item", "new", "fax")

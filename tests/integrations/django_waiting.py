@@ -403,6 +403,7 @@ def test_a_field_comes_back_with_its_data_after_a_rollback():
     again = then(removal, add(models.TextField(default=""), "fax"))
     with pytest.raises(CommandError, match="at once, which erases its data") as refusal:
         deploys.migrate(again, "--pre-deploy")
+    assert "That command erases all columns and tables" in str(refusal.value)
     deploys.migrate(
         again, *shlex.split(re.search("`manage.py migrate (.*?)`", str(refusal.value))[1])
     )

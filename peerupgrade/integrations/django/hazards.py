@@ -16,7 +16,14 @@ from peerupgrade.integrations.django.operations import RENAMES, flattened
 from peerupgrade.integrations.django.schema import Place, Schema, family
 
 _NO_INSERTS = "The old release could no longer add rows"
-_ALLOW_NULL = "Let the field allow NULL in this release, and tighten it in a later one."
+_ALLOW_NULL = (
+    "Let the field allow NULL in this release, and tighten it in a later one. Until then, leave out"
+    " a callable default, because Django would give all rows the same value."
+)
+HOW_TO_RENAME = (
+    "To rename, delete this migration, and run makemigrations twice: with only db_column or"
+    " db_table added, and then with only the name changed."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,14 +103,21 @@ class OldRelease:
             "Add a field with another name, and move the data; see `peerupgrade guide django`."
         )
         if family(old, self.connection) != family(new, self.connection):
-            yield Hazard(f"The old release expects another type in {place}.", replace)
+            yield Hazard(
+                f"The old release expects another type in {place}."
+                " The conversion may also change existing values.",
+                replace,
+            )
         elif _target(new) not in ("", _target(old)) and isinstance(
             operation, migrations.AlterField
         ):
             text = f"The old release does not know that {place} refers to {_target(new)}."
             yield Hazard(text, replace if _target(old) else "")
         elif any(now < then for then, now in zip(_room(old), _room(new), strict=True)):
-            yield Hazard(f"The old release fails if it writes a value that no longer fits {place}.")
+            yield Hazard(
+                f"The old release fails if it writes a value that no longer fits {place}."
+                " Django may cut existing values."
+            )
         if old.null and not new.null:
             yield Hazard(f"The old release fails if it writes NULL into {place}.")
 
@@ -157,6 +171,7 @@ def _loss(operation: Any, place: Place, *, is_renamed: bool = True) -> Hazard:
     elif isinstance(operation, (*RENAMES, migrations.AlterField, migrations.AlterModelTable)):
         option = "db_column" if place.column else "db_table"
         remedy = f'Keep the name in the database with {option}="{place.column or place.table}".'
+        remedy += f" {HOW_TO_RENAME}"
     elif not place.column:
         remedy += f" {how_to_move(place.table)}"
     return Hazard(f"The old release still uses {place}.", remedy, lost=place)

@@ -26,6 +26,7 @@ from django.db import migrations
 from peerupgrade.integrations.django.copies import Code
 from peerupgrade.integrations.django.defaults import can_fill, has_db_default, keeping_defaults
 from peerupgrade.integrations.django.hazards import (
+    HOW_TO_RENAME,
     Hazard,
     OldRelease,
     copied,
@@ -134,6 +135,8 @@ class _NeedError(Exception):
             nameless = (*REMOVALS, migrations.AlterModelOptions)
             if any(isinstance(one, nameless) for one in flattened(operation)):
                 remedy = "Move this operation to a later release."
+            elif isinstance(needed.operation, REMOVALS):
+                remedy += f" Either way erases the removed values. {HOW_TO_RENAME}"
         for one in flattened(operation):
             table = isinstance(one, migrations.CreateModel) and one.options.get("db_table")
             if table and isinstance(needed.operation, migrations.DeleteModel):
@@ -157,7 +160,8 @@ def _way_back(history: History, removal: Postponed) -> str:
     return (
         " After a rollback, it never runs. To keep the data in that case, take its migration and"
         f" all later ones back with `{command}`, and then delete both the removal and any"
-        " operation that undoes it from your migrations."
+        " operation that undoes it from your migrations. That command erases all columns and tables"
+        " that those migrations have added, so first see them with --plan, and save their values."
     )
 
 

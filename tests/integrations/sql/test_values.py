@@ -159,7 +159,7 @@ class History:
         if "use replace_column" in refusal:
             self.kinds[field] = "convert"
             return ["replaced a copy", *self.deploy(field, first_lines)]
-        assert re.search(f"{field}_rule.*(earlier in the revision|remove that first)", refusal)
+        assert re.search(f"{field}_rule.*(earlier in the revision|that first if no)", refusal)
         rule, self.rules[field] = self.rules[field], HARMLESS[0]
         if "INDEX" in rule:
             return ["dropped an index", *self.deploy(field, ["DROP INDEX IF EXISTS @_rule"])]

@@ -84,7 +84,9 @@ class ColumnChange(msgspec.Struct, frozen=True):
         """Return the error for a change that cannot be made."""
         return ConfigError(
             f"{self.table}.{self.old} cannot be {'replaced' if self.new else 'removed'}: {reason}",
-            hint=hint or "remove that first, or write the expansion and the contraction by hand",
+            hint=hint
+            or "write the expansion and the contraction by hand, or remove that first if no"
+            " running release relies on it; nothing creates it again for you",
         )
 
     def refusal_for_users(self, users: list[str]) -> ConfigError:
@@ -94,8 +96,8 @@ class ColumnChange(msgspec.Struct, frozen=True):
             hint = (
                 "if a trigger keeps two columns in sync for an earlier release, removing it loses"
                 " writes. Deploy that release first, and let the cluster finish its contraction."
-                " Otherwise remove what uses the column, or write the expansion and the"
-                " contraction by hand"
+                " Otherwise remove what uses the column if no running release relies on it, or"
+                " write the expansion and the contraction by hand"
             )
         return self.refusal(f"it is used by {' and '.join(users)}", hint)
 

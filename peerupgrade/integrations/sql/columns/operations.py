@@ -110,7 +110,8 @@ def remove_column(
     if is_unique and (before.is_required or before.default or default):
         raise change.refusal(
             "it is unique, so the rows of the new release cannot share a default",
-            "drop the unique index, or NOT NULL and the default, earlier in the revision",
+            "drop the unique index, or NOT NULL and the default, earlier in the revision; keep"
+            " whichever the running release relies on, such as the index for ON CONFLICT",
         )
     _begin(expansion, connection, replace(change, before=before))
 
@@ -138,7 +139,8 @@ def _new_default(
     if not before.is_required:  # mutant: null or default
         raise change.refusal(
             "it has a default and allows NULL, so a trigger cannot tell which release inserts",
-            "make it NOT NULL first, or move the default to the model",
+            "make it NOT NULL if no running release writes NULL, or drop the default once the"
+            " running release has it in its model",
         )
     if given is None and converts:  # mutant: old default
         raise change.refusal(f"it has the default {before.default}", "give the new `default`")

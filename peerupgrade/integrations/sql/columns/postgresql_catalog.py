@@ -182,7 +182,7 @@ class PostgreSQLCatalog(Catalog):
             raise change.refusal(
                 f"it allows NULL and its domain {before.type} has a default, so a trigger cannot"
                 f" tell which release inserts",
-                "make it NOT NULL first",
+                "make it NOT NULL once no running release writes NULL",
             )
         for type_ in {before.type, change.type}:
             try:

@@ -97,7 +97,7 @@ class SQLiteCatalog(Catalog):
                 raise change.refusal(
                     f"its default would collide in the unique index {index.name}, which SQLite"
                     f" checks before a trigger can act",
-                    "move the default to the model first",
+                    "drop the default once the running release has it in its model",
                 )
         if change.default is not None and not self._do_defaults_agree():  # mutant: two defaults
             raise change.refusal(
