@@ -14,6 +14,7 @@ import threading
 import time
 import traceback
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 
 import django.conf
@@ -24,11 +25,18 @@ from faststream.redis import RedisBroker
 
 from peerupgrade import Node, Settings
 from peerupgrade.integrations import aiohttp, arq, asgi, faststream
+from peerupgrade.integrations.alembic import Schema
 from peerupgrade.integrations.django import node_middleware
 from peerupgrade.integrations.prefork import worker_settings
 from peerupgrade.integrations.taskiq import NodeMiddleware
 
 STORE, DIRECTORY, *CASES = sys.argv[1:]
+REVISION = """
+from alembic import op
+revision, down_revision, release, phase = "first", None, "2", "expand"
+def upgrade():
+    op.execute("CREATE TABLE note (id integer)")
+"""
 handler_in_c = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_int)(("PyOS_getsig", ctypes.pythonapi))
 
 
@@ -167,6 +175,21 @@ async def in_faststream():
     broker = RedisBroker(STORE, middlewares=[faststream.node_middleware(node)])
     async with compared(), node, broker:
         await broker.publish("hello", "greetings")
+
+
+async def in_alembic():
+    (versions := Path(DIRECTORY, "migrations", "versions")).mkdir(parents=True)
+    (versions / "first.py").write_text(REVISION)
+    database = Path(DIRECTORY, "database")
+    old = new_node("alembic")
+    new = new_node("alembic", lambda settings: replace(settings, installed="2", bake_s=0))
+    Schema(new, f"sqlite:///{database}", versions.parent)
+    async with compared():
+        async with old:
+            pass
+        async with new:
+            await new.wait_migrated("2")
+    assert b"CREATE TABLE note" in database.read_bytes()
 
 
 gc.freeze()
