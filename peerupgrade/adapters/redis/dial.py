@@ -26,7 +26,7 @@ _OLDEST_REDIS_PY = "5.2.1"
 _CONNECTIONS = "redis.asyncio.connection"
 _INSTALL = (
     "an installation with --no-deps must name it:"
-    f' pip install "redis>={_OLDEST_REDIS_PY},<9" "hiredis>=3.4.2,<4"'
+    f' pip install "redis>={_OLDEST_REDIS_PY},<9" "hiredis>=3.2,<4"'
 )
 
 

@@ -28,13 +28,16 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import re
 import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Any, ClassVar, cast
 
+import hiredis
 from hiredis import PushNotification, pack_command
+from packaging.version import Version
 from redis import exceptions
 from redis.asyncio.connection import (
     AbstractConnection,
@@ -68,6 +71,7 @@ _POLICY: Mapping[str, Any] = {
     "socket_connect_timeout": None,
 }
 _HAS_DRIVER_INFO = "driver_info" in inspect.signature(AbstractConnection).parameters
+_LEAKS_PUSHES = Version(hiredis.__version__) < Version("3.4.2")
 
 
 class _Parser(DefaultParser):  # type: ignore[misc, valid-type]
@@ -95,6 +99,22 @@ class _Parser(DefaultParser):  # type: ignore[misc, valid-type]
             yield parsed
 
 
+class _LeakFreeParser(_Parser):
+    """For a hiredis that leaks memory with every push. It gets each push as a plain array."""
+
+    _is_between_replies = _is_push = False
+
+    def parse(self, data: bytes) -> Iterator[Any]:
+        # A push begins with ">", but so can a line within a reply. Only hiredis can tell which.
+        for piece in re.split(rb"(?<=\n)(?=>)", data):
+            begins_push = self._is_between_replies and piece.startswith(b">")
+            self._is_push, self._is_between_replies = self._is_push or begins_push, False
+            for parsed in super().parse(b"*" + piece[1:] if begins_push else piece):
+                is_push, self._is_push = self._is_push, False
+                self._is_between_replies = not self._reader.has_data()
+                yield PushNotification(parsed) if is_push else parsed
+
+
 class RedisPyConnection(AbstractConnection):
     """A connection of redis-py without retries and time limits, which can be aborted.
 
@@ -109,7 +129,8 @@ class RedisPyConnection(AbstractConnection):
         self, on_wait: Callable[[], None], *, login: StoreUrl | None = None, **options: Any
     ) -> None:
         self.greeting: Mapping[bytes, Any] = {}
-        options |= {**_POLICY, "parser_class": partial(_Parser, on_wait)}
+        parser = _LeakFreeParser if _LEAKS_PUSHES else _Parser
+        options |= {**_POLICY, "parser_class": partial(parser, on_wait)}
         if _HAS_DRIVER_INFO:  # or each connection would read the library's version from the disk
             options["driver_info"] = None
         super().__init__(**options)
