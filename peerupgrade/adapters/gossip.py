@@ -116,17 +116,10 @@ class GossipLink:
     async def bind(
         cls, gossip: str, cluster: str, *, keyring: str = "", advertise: str = ""
     ) -> GossipLink:
-        """Open the sockets for gossip.
+        """Open the sockets for gossip, as the settings of the same names describe them.
 
-        The returned link receives packets only after `start`.
-
-        Args:
-            gossip: The `host:port` to listen on. Port 0 means any free port.
-            cluster: The name of the cluster. Packets of other clusters are refused.
-            keyring: The path of the file with the encryption keys. Without one, packets are not
-                encrypted.
-            advertise: The `host:port` at which other nodes reach this one, where port 0 means the
-                bound port. The default is the address of `gossip`.
+        Port 0 means any free port in `gossip`, and the bound port in `advertise`. The returned link
+        receives packets only after `start`.
 
         Raises:
             ConfigError: The address cannot be used, or the keyring cannot be read.

@@ -80,12 +80,7 @@ class ServerCertificate:
 
 
 def client_context(certificate: str = "", client_certificate: str = "") -> ssl.SSLContext:
-    """Create the TLS context with which a client connects to a node.
-
-    Args:
-        certificate: The path of the only certificate to trust, whatever host name it has. By
-            default, the certificates that the system trusts are used.
-        client_certificate: The path of the client's own certificate with its key.
+    """Create the TLS context with which a client connects to a node; see `Client` for the files.
 
     Raises:
         ConfigError: A file cannot be read.

@@ -52,11 +52,8 @@ class Guard:
     """Decides whether an HTTP request to a node is allowed.
 
     A request is refused if its token is insufficient, if it comes from another site's web page, or
-    if its client sends too many requests.
-
-    Args:
-        tokens: The accepted tokens. Without any, all changes are refused.
-        loopback: Whether only this machine can reach the server.
+    if its client sends too many requests. Without any `tokens`, all changes are refused.
+    `loopback` says that only this machine can reach the server.
     """
 
     def __init__(self, tokens: Sequence[Token], *, loopback: bool) -> None:

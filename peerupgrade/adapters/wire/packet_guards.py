@@ -62,10 +62,6 @@ class SourceLimits:
     A sender (source) is known once one of its packets (frames) has passed verification. A flood
     from forged addresses therefore only empties the shared bucket, and cannot displace known
     sources.
-
-    Args:
-        per_s: The sustained rate of frames per source.
-        burst: The number of frames that a source may send in a burst.
     """
 
     def __init__(self, per_s: float = 5_000, burst: float = 10_000) -> None:

@@ -77,13 +77,8 @@ async def ask_program(
 ) -> str:
     """Run a command that changes nothing, and return what it prints on stdout.
 
-    Args:
-        setting: The name of the setting that contains the command, for messages.
-        command: The command line, which runs without a shell.
-        timeout_s: The time after which the command is killed with its descendants.
-        variables: Additional environment variables.
-        answer: A description of the required output, such as "the version". If it is empty, the
-            command need not print anything.
+    It runs without a shell, and is killed with its descendants after `timeout_s`. Messages name it
+    by its `setting`. If it must print something, `answer` describes that, as in "the version".
 
     Raises:
         ProgramError: The command cannot be started, failed, or printed no answer or too much.
@@ -154,15 +149,9 @@ class StepPrograms:
     ) -> Ran:
         """Run a command to its end, and return its exit status and output.
 
-        Args:
-            setting: The name of the setting that contains the command, for messages.
-            command: The command line, which runs without a shell.
-            timeout_s: The time after which the command is killed with its descendants, or None for
-                no limit.
-            variables: Additional environment variables.
-            leaves_program: Whether the command may leave processes running on purpose.
-            show: Is called regularly with the end of the output. If it raises an exception, the
-                command is killed.
+        It is started and limited as in `ask_program`. With `leaves_program`, it may leave processes
+        running on purpose. `show` is called regularly with the end of the output; if it raises an
+        exception, the command is killed.
 
         Raises:
             ProgramError: The command cannot be started, or leftover processes cannot be ended.

@@ -50,18 +50,11 @@ async def start_program(  # noqa: PLR0913 - one place for all that programs get
 ) -> Process:
     """Start a program in its own session, without standard input.
 
-    Args:
-        where: How messages name the command.
-        argv: The program and its arguments.
-        descendants: Marks the program and everything that it starts, so that all can be ended.
-        stdout: The file or descriptor for its standard output.
-        stderr: The file or descriptor for its standard error.
-        variables: Additional environment variables.
-        keeps: Further file descriptors that the program inherits.
-        stop_signal: The signal that the kernel sends to the program when this process ends.
-        sockets: Listening sockets, which are passed as in systemd's socket activation.
-        directory: Where it runs; by default in the directory of the settings.
-        inherited: The environment to which `variables` are added.
+    Messages name it as `where`. `descendants` marks the program and everything that it starts, so
+    that all can be ended, and the kernel sends it `stop_signal` when this process ends.
+
+    It inherits the descriptors in `keeps`, and gets `sockets` as in systemd's socket activation.
+    By default, it runs in the directory of the settings.
 
     Raises:
         ProgramError: The program cannot be started.

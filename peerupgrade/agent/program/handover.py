@@ -125,10 +125,7 @@ async def check_next_agent(handover: Handover) -> bool:
     """Check that the installed release of peerupgrade accepts the settings, with `--check`.
 
     The running agent does this before it replaces itself by that release, because the supervised
-    program would die if the new agent could not start.
-
-    Args:
-        handover: A description of this agent, without its program and descriptors.
+    program would die if the new agent could not start. `handover` has no program or descriptors.
 
     Returns:
         Whether that release unblocks SIGTERM and SIGINT at its start. If not, they must not be

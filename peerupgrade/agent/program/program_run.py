@@ -196,11 +196,8 @@ class ProgramStarter:
     ) -> ProgramRun:
         """Start the program, after ending any processes that a killed agent has left behind.
 
-        Args:
-            versions: The installed and the lowest supported version of the release to start.
-            variables: Additional environment variables.
-            beside: An earlier run that keeps running. It gets all connections until `use` is called
-                with the new run.
+        `versions` are the release's installed and lowest supported version. The run `beside` which
+        it starts gets all connections until `use` is called with the new run.
 
         Raises:
             ProgramError: The program cannot be started.

@@ -38,12 +38,7 @@ class Succession:
     ) -> bool:
         """Start a new release beside the running one, and switch over once it is healthy.
 
-        Args:
-            old: The run that serves now.
-            versions: The installed and the lowest supported version of the new release.
-            variables: Additional environment variables for the new release.
-            take_over: Is called with the new run as soon as that gets all new connections.
-            report_wait: Shows operators what the upgrade is waiting for.
+        `take_over` is called with the new run as soon as that gets all new connections.
 
         Returns:
             True after the switch. False if the old run ended before it, so that nothing serves.

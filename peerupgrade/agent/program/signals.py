@@ -45,8 +45,7 @@ def hold_requests() -> None:
 async def hold_signals(*, stops: bool) -> int:
     """Block the agent's signals, so that they stay pending while `exec` replaces the agent.
 
-    Args:
-        stops: Whether to block SIGTERM and SIGINT, too. Otherwise they end the process immediately.
+    Without `stops`, SIGTERM and SIGINT are not blocked, and end the process immediately.
 
     Returns:
         The read end of a pipe with the signals that other threads receive, for `collect_signals`.

@@ -27,13 +27,11 @@ class EnvironmentCopy:
         self._copy = venv / f"{_OWN}before"
 
     def has(self, package: str, since: str | None = None) -> bool:
-        """Return whether the backup contains a version of a package, and may be restored.
+        """Return whether the backup contains a package, `NAME==VERSION`, and may be restored.
 
-        Args:
-            package: The package as `NAME==VERSION`.
-            since: The list of packages that are installed now. If it differs from the list that was
-                saved after the upgrade, the result is False, because a restore would also undo
-                later changes. Pass None to skip this comparison, as after an unfinished upgrade.
+        `since` lists the packages that are installed now. If they differ from those after the
+        upgrade, the result is False, because a restore would also undo later changes. None skips
+        this comparison, as after an unfinished upgrade.
         """
         label, left = self._copy / "package", self._copy / "left"
         if not label.exists() or bounded.file_text(label) != package:

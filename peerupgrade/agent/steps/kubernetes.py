@@ -84,9 +84,7 @@ _HOPELESS = frozenset(
 class Kubernetes:
     """Upgrade steps that let Kubernetes replace the StatefulSet pod in which the agent runs.
 
-    Args:
-        options: The only option is `pod`, the name of the pod. The default is the host name, which
-            Kubernetes sets to that name.
+    The only option is `pod`. Its default is the host name, which Kubernetes sets to the pod's name.
 
     Raises:
         ConfigError: An option is unknown, or the client library is missing.

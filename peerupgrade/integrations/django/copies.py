@@ -73,10 +73,8 @@ class Code:
     def may_read(self, model: Any, name: str, *, follows_app: bool) -> bool:
         """Return whether the code may read a field, or without a `name` any part of a model.
 
-        Args:
-            model: The model in Django's state.
-            name: The name of the field, or "".
-            follows_app: Whether the code's migration depends on one of the model's app.
+        `model` is from Django's state. `follows_app` says whether the code's migration depends on
+        one of the model's app.
         """
         names_model = self.mentions(model.name, table_of(model))
         if not (follows_app or names_model):
