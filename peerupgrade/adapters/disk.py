@@ -25,7 +25,7 @@ from pathlib import Path
 from peerupgrade.adapters.compat import first_format
 from peerupgrade.adapters.posix import IS_POSIX, keep_from_forks
 from peerupgrade.adapters.replacing import open_draft
-from peerupgrade.adapters.wire import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
+from peerupgrade.adapters.wire.fields import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.reading.texts import warn_once
 from peerupgrade.core.messages.effects import PersistedState

@@ -98,12 +98,12 @@ class GossipLink:
         keyring_file: KeyringFile | None,
     ) -> None:
         self._udp, self._listener = sockets
-        self._address = address
+        self.address = address
         self._frames = frames
         self._keyring_file = keyring_file
         self._stored_key: StoredKey | None = None
         self._has_route = asyncio.Event()
-        self._traffic = Traffic()
+        self.traffic = Traffic()
         self._limits = SourceLimits()
         self._loop = asyncio.get_running_loop()
         self._receive: Receive | None = None
@@ -142,7 +142,7 @@ class GossipLink:
         contacts a loopback address, so that choice does no harm.
         """
         host, port = await find_host(), self._udp.getsockname()[1]
-        self._address = to_text((host or "127.0.0.1", port))
+        self.address = to_text((host or "127.0.0.1", port))
 
         async def try_again() -> None:
             await asyncio.sleep(_ROUTE_S)
@@ -156,23 +156,13 @@ class GossipLink:
     async def routed_address(self) -> str:
         """Wait until `advertise_route` has found the address, and return it."""
         await self._has_route.wait()
-        return self._address
+        return self.address
 
     async def share_key(self, store: StoreClient, cluster: str) -> None:
         """Encrypt with the cluster's key in the store from now on. The store may be down."""
         self._stored_key = StoredKey(store, cluster, self._frames)
         await self._stored_key.agree()
         self._spawn(self._tasks, self._stored_key.follow())
-
-    @property
-    def address(self) -> str:
-        """`host:port` at which other nodes reach this one."""
-        return self._address
-
-    @property
-    def traffic(self) -> Traffic:
-        """The counters of packets that were sent, received and dropped."""
-        return self._traffic
 
     async def start(self, receive: Receive) -> None:
         """Start receiving gossip; see `ports.Transport.start`."""
@@ -227,7 +217,7 @@ class GossipLink:
 
     def _start_stream(self, target: SocketAddress, frame: bytes) -> None:
         if len(self._sending) >= STREAMS_MAX:
-            self._traffic.unsent[SendFault.BUSY] += 1
+            self.traffic.unsent[SendFault.BUSY] += 1
             return
         self._spawn(self._sending, self._send_stream(target, frame))
 
@@ -244,12 +234,12 @@ class GossipLink:
             self._count_sent(len(frame))
 
     def _count_sent(self, size_bytes: int) -> None:
-        self._traffic.sent += 1
-        self._traffic.sent_bytes += size_bytes
+        self.traffic.sent += 1
+        self.traffic.sent_bytes += size_bytes
 
     def _count_unsent(self, fault: SendFault, to: str, error: Exception) -> None:
-        self._traffic.unsent[fault] += 1
-        level = logging.WARNING if self._traffic.unsent[fault] == 1 else logging.DEBUG
+        self.traffic.unsent[fault] += 1
+        level = logging.WARNING if self.traffic.unsent[fault] == 1 else logging.DEBUG
         _log.log(level, "gossip packet to %s not sent: %s", to, str(error) or type(error).__name__)
 
     # --- receiving --------------------------------------------------------------------------------
@@ -279,15 +269,15 @@ class GossipLink:
             self._refuse(error, source)
             return
         self._limits.add_known(source[0], self._loop.time())
-        self._traffic.received += 1
+        self.traffic.received += 1
         if self._receive is not None:
             self._receive(packet, to_text(source))
 
     def _refuse(self, error: FrameError, source: SocketAddress) -> None:
         if error.fault is FrameFault.UNKNOWN_KEY and self._stored_key is not None:
             self._stored_key.doubt()
-        self._traffic.refused[error.fault] += 1
-        level = logging.WARNING if self._traffic.refused[error.fault] == 1 else logging.DEBUG
+        self.traffic.refused[error.fault] += 1
+        level = logging.WARNING if self.traffic.refused[error.fault] == 1 else logging.DEBUG
         _log.log(level, "gossip packet from %s refused: %s", to_text(source), error)
 
     async def _accept_streams(self) -> None:

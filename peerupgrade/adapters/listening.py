@@ -31,7 +31,7 @@ from itertools import islice, takewhile
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from peerupgrade.adapters.addresses import bind_one
+from peerupgrade.adapters.addresses import bind_one, is_ip_address
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import split_address
 
@@ -199,12 +199,8 @@ def temporary_path(path: str) -> str:
 
 def _listen(address: str, older: socket.socket | None) -> socket.socket:
     host, port = split_address(address)
-    try:
-        ip_address(host)
-    except ValueError:
-        raise ConfigError(
-            f"{host!r} is not an IP address", hint="give 127.0.0.1, for example"
-        ) from None
+    if not is_ip_address(host):
+        raise ConfigError(f"{host!r} is not an IP address", hint="give 127.0.0.1, for example")
     if older is not None:
         if _shares_address(older):
             raise ConfigError(
@@ -231,17 +227,18 @@ def _shares_address(listener: socket.socket) -> bool:
 
     After SIGUSR2, agents up to 0.2.0.dev2 left such a socket to the next program that they started.
     """
-    table = Path("/proc/self/net", "tcp6" if listener.family == socket.AF_INET6 else "tcp")
-    try:
-        with table.open(encoding="ascii") as lines:
-            # The listening sockets come first, so the many connections of a server are not read.
-            rows = map(str.split, islice(lines, 1, None))
-            listening = takewhile(lambda row: row[3] == _LISTENING, rows)
-            address_by_inode = {int(row[9]): row[1] for row in listening}
-    except OSError:
-        return False
-    own = address_by_inode.pop(os.fstat(listener.fileno()).st_ino, None)
+    address_by_inode = tcp_listeners("tcp6" if listener.family == socket.AF_INET6 else "tcp")
+    own = address_by_inode.pop(str(os.fstat(listener.fileno()).st_ino), None)
     return own in address_by_inode.values()
+
+
+def tcp_listeners(table: str) -> dict[str, str]:
+    """Return the addresses of the listening sockets in a table of /proc/net, by their inodes."""
+    with suppress(OSError), Path("/proc/self/net", table).open(encoding="ascii") as lines:
+        # The listening sockets come first, so the many connections of a server are not read.
+        rows = map(str.split, islice(lines, 1, None))
+        return {row[9]: row[1] for row in takewhile(lambda row: row[3] == _LISTENING, rows)}
+    return {}
 
 
 def _listen_at_path(path: str, older: socket.socket | None) -> socket.socket:

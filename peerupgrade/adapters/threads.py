@@ -92,6 +92,12 @@ def in_thread(function: Callable[..., _T], *args: object) -> asyncio.Future[_T]:
     return loop.run_in_executor(ThreadPerCall(1), copy_context().run, function, *args)
 
 
+async def import_in_thread(module: str) -> None:
+    """Load a module in a thread, so that a following `import` does not stall the event loop."""
+    if module not in sys.modules:
+        await in_thread(import_module, module)
+
+
 def in_thread_alone(function: Callable[[], _T], hold_s: float) -> asyncio.Future[_T]:
     """Call a function in a new thread, and let nothing else run in this event loop at first.
 

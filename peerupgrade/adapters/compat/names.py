@@ -59,18 +59,19 @@ def step_method(steps: object, name: str) -> Any:
 
 def option_aliases(setting: str) -> list[str]:
     """Return the deprecated command-line options that still set a setting."""
-    return [_option(old) for old, new in SETTINGS.items() if new == setting]
+    return [option_name(old) for old, new in SETTINGS.items() if new == setting]
 
 
 def option_warnings(words: Sequence[str]) -> Iterator[str]:
     """Yield a warning for each old option on a command line."""
     given = {word.partition("=")[0] for word in words}
     for old, new in SETTINGS.items():
-        if _option(old) in given:
-            yield deprecation(_option(old), _option(new))
+        if option_name(old) in given:
+            yield deprecation(option_name(old), option_name(new))
 
 
-def _option(setting: str) -> str:
+def option_name(setting: str) -> str:
+    """Return the name that a setting has on the command line."""
     return f"--{setting.replace('_', '-')}"
 
 

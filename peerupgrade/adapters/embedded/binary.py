@@ -8,7 +8,7 @@ import platform
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -74,8 +74,9 @@ def find_server() -> ServerBinary:
     unusable: list[str] = []
     for binary in _usable(unusable):
         return binary
+    reasons = f" ({'; '.join(unusable)})" if unusable else ""
     raise ConfigError(
-        f"no store is given, and no server program was found{_in_brackets(unusable)}",
+        f"no store is given, and no server program was found{reasons}",
         hint=HOW_TO_GET_A_SERVER,
     )
 
@@ -102,12 +103,8 @@ def _usable(unusable: list[str]) -> Iterator[ServerBinary]:
 
 
 def _candidates() -> Iterator[str]:
-    for name in _PATH_NAMES:
-        path = shutil.which(name)
-        if path is not None:
-            yield path
-    wheel = _wheel_binary()
-    if wheel is not None:
+    yield from filter(None, map(shutil.which, _PATH_NAMES))
+    if wheel := _wheel_binary():
         yield str(wheel)
 
 
@@ -158,7 +155,3 @@ def _print_version(path: str) -> str:
         assert process.stdout is not None
         os.set_blocking(process.stdout.fileno(), False)  # a child of it may keep the pipe open
         return bounded.whole(process.stdout).decode(errors="replace")
-
-
-def _in_brackets(reasons: Sequence[str]) -> str:
-    return f" ({'; '.join(reasons)})" if reasons else ""

@@ -26,7 +26,6 @@ import subprocess
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Self
 from urllib.parse import quote
 
@@ -80,7 +79,8 @@ async def keep_running(
                 if not await ensure():
                     pause_s = _CHECK_S
                     continue
-                why = " because its disk is full" if _is_full(directory) else ""
+                is_full = shutil.disk_usage(directory).free < _ROOM_BYTES
+                why = " because its disk is full" if is_full else ""
                 _log.warning("the store in %s has ended%s, and was started again", directory, why)
             except (ConfigError, OSError) as error:
                 _log.warning("cannot restart the embedded server: %s", error)
@@ -132,6 +132,7 @@ class EmbeddedServer:
                 "the embedded server needs a password", hint="omit it to generate one"
             )
         self._data_dir = data_dir.absolute()
+        self._log_path = self._data_dir / "server.log"
         self._binary = binary
         self._tcp, self._port = tcp, port
         self._password = secrets.token_hex(32) if password is None else password
@@ -146,12 +147,7 @@ class EmbeddedServer:
         await self.start()
         return self
 
-    async def __aexit__(
-        self,
-        exc_type: type[BaseException] | None,
-        exc: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.stop()
 
     @property
@@ -257,10 +253,6 @@ class EmbeddedServer:
             self._lock.release()
             self._lock = None
 
-    @property
-    def _log_path(self) -> Path:
-        return self._data_dir / "server.log"
-
     def _spawn(self, binary: ServerBinary) -> subprocess.Popen[bytes]:
         assert self._lock is not None
         log_fd = os.open(self._log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
@@ -364,10 +356,6 @@ async def _answers(address: Address, password: str) -> bool:
     except (OSError, TimeoutError):
         return False
     return replies == [b"+OK\r\n", b"+PONG\r\n"]  # the second is -LOADING for a while
-
-
-def _is_full(directory: Path) -> bool:
-    return shutil.disk_usage(directory).free < _ROOM_BYTES
 
 
 def _size(path: Path) -> int:

@@ -203,20 +203,18 @@ def _admitted_member(
     state = tx.state
     assert state.record is not None
     again = known is not None and known.token == request.token
-    if again:
-        assert known is not None
+    if again and known is not None:
         incarnation = known.incarnation
     else:
         state.incarnations = tx.next_number(max(state.incarnations, request.incarnation))
         incarnation = state.incarnations
-    keeps_state = (
-        again and known is not None and known.membership is member_state is MembershipState.SERVING
-    )
+    serves_on = again and known and known.membership is member_state is MembershipState.SERVING
+    kept = known if serves_on else None
     acknowledged_revision = state.record.revision
     if again and known is not None and known.operating is not None:  # mutant: R37 again
         acknowledged_revision = known.acknowledged_revision  # R37: it goes on as before
     # A raise may be faster than the next report, so a new release must not inherit this (R33).
-    health = request.health or (known.health if keeps_state and known else None)
+    health = request.health or (kept.health if kept else None)
     return Member(
         **request.profile_fields(),
         id=request.id,
@@ -226,12 +224,12 @@ def _admitted_member(
         lowest=request.lowest,
         membership=member_state,
         acknowledged_revision=acknowledged_revision,
-        operating=known.operating if keeps_state and known else None,
-        operating_revision=known.operating_revision if keeps_state and known else 0,
-        failure=known.failure if keeps_state and known else "",
+        operating=kept.operating if kept else None,
+        operating_revision=kept.operating_revision if kept else 0,
+        failure=kept.failure if kept else "",
         turn_progress=known.turn_progress if known else None,
         health=health,
-        preparation=known.preparation if keeps_state and known else None,
+        preparation=kept.preparation if kept else None,
         number=request.number,
         verification=tx.view.verification,
         lease_ms=request.lease_ms,
@@ -246,7 +244,7 @@ def _admitted_member(
         else request.ephemeral and request.incarnation > 0,
         joined_at_ms=known.joined_at_ms if again and known else tx.now_ms,
         changed_at_ms=tx.now_ms,
-        health_since_ms=tx.health_since_ms(known, health) if keeps_state and known else tx.now_ms,
+        health_since_ms=tx.health_since_ms(kept, health) if kept else tx.now_ms,
     )
 
 
@@ -383,12 +381,9 @@ def exclude(tx: Transaction, request: Exclude) -> Reply:
     tx.forget_stopped(request.id)
     if request.token:
         tx.note_crash(known)
-    for old in [
-        tombstone
-        for tombstone in state.excluded.values()
-        if tx.now_ms - tombstone.at_ms > (_BY_LEASE_MS if tombstone.by_lease else TOMBSTONE_MS)
-    ]:
-        del state.excluded[old.id]
+    for old in list(state.excluded.values()):
+        if tx.now_ms - old.at_ms > (_BY_LEASE_MS if old.by_lease else TOMBSTONE_MS):
+            del state.excluded[old.id]
     state.excluded[request.id] = Tombstone(
         request.id,
         known.incarnation,

@@ -63,10 +63,8 @@ def convert(tx: Transaction, request: Convert) -> Reply:
     checkpoint = collection.checkpoint = replace(
         checkpoint, converted=checkpoint.converted + converted
     )
-    mine = (checkpoint.converter, checkpoint.incarnation) == (
-        request.origin.id,
-        request.origin.incarnation,
-    )
+    origin = request.origin
+    mine = checkpoint.converter == origin.id and checkpoint.incarnation == origin.incarnation
     if not mine and tx.now_ms < checkpoint.until_ms:
         return NoShare("taken", checkpoint.until_ms - tx.now_ms)
     if not all(_is_processed(collection, result) for result in request.results):
@@ -188,11 +186,9 @@ def audit(tx: Transaction, request: Audit) -> Reply:
         return Unverified(tx.view)
     collection = state.collections.get(request.collection, CollectionState())
     purge(tx, collection)
-    checkpoint, now = collection.audit, Pass(record.raised_revision, tx.identity)
-    if checkpoint is None or (checkpoint.raised_revision, checkpoint.identity) != (
-        now.raised_revision,
-        now.identity,
-    ):
+    now = Pass(record.raised_revision, tx.identity)
+    checkpoint = collection.audit or now
+    if checkpoint.raised_revision != now.raised_revision or checkpoint.identity != now.identity:
         checkpoint = now
     if checkpoint.ended:
         return Audited(True, 0)
@@ -231,11 +227,6 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
             collection.skipped[key] = stored  # mutant: parked kept
     count = len(keys) + request.done
     if count:
-        what = request.key or f"{count} records"
-        tx.add_history(
-            f"{HistoryKind.PARKED} {request.action}",
-            request.by,
-            f"{request.collection}/{what}",
-            record,
-        )
+        what = f"{request.collection}/{request.key or f'{count} records'}"
+        tx.add_history(f"{HistoryKind.PARKED} {request.action}", request.by, what, record)
     return Resolved(count)

@@ -148,14 +148,9 @@ def scan(tx: Transaction, request: Scan) -> Scanned:
     """Read the next page of documents from a collection; see `Scanned`."""
     collection = tx.state.collections.get(request.collection, CollectionState())
     cursor, page = read_page(collection, request.cursor, request.count)
-    return Scanned(
-        cursor,
-        tuple(
-            (key, document)
-            for key, document in page
-            if request.expired or not is_expired(tx, document)
-        ),
-    )
+    if not request.expired:
+        page = [(key, document) for key, document in page if not is_expired(tx, document)]
+    return Scanned(cursor, tuple(page))
 
 
 def read_page(

@@ -33,9 +33,9 @@ def execute_lock(
                 return LockReply(False, lock.until_ms - now_ms, lock.epoch), []
             lock.token, lock.until_ms = token, now_ms + ttl_ms
             return LockReply(True, 0, lock.epoch), []
-        case ExtendLock(token, ttl_ms, epoch):
-            if not held or lock.token != token:
-                return LockReply(False, 0, lock.epoch), []
+        case ExtendLock() | ReleaseLock() if not held or lock.token != request.token:
+            return LockReply(False, 0, lock.epoch), []
+        case ExtendLock(_, ttl_ms, epoch):
             lock.until_ms = now_ms + ttl_ms
             lock.epoch = max(lock.epoch, epoch)
             record = store.record if store else None
@@ -44,9 +44,7 @@ def execute_lock(
             members = len(store.members) if store else 0
             heartbeat = MasterHeartbeat(epoch, *known, members_revision, ttl_ms, identity, members)
             return LockReply(True, 0, lock.epoch), [heartbeat] if epoch else []  # not master yet
-        case ReleaseLock(token, successor):
-            if not held or lock.token != token:
-                return LockReply(False, 0, lock.epoch), []
+        case ReleaseLock(_, successor):
             lock.token, lock.until_ms = "", 0
             return LockReply(True, 0, lock.epoch), [LockReleased(successor)]
         case _:

@@ -212,11 +212,8 @@ class StoreState:
 
     def incarnation_of(self, node_id: str) -> int:
         """Return a node's incarnation, which its writes must carry, or 0 if it may not write."""
-        if self.writers is not None:
-            writer = self.writers.get(node_id)
-            return writer.incarnation if writer is not None else 0
-        member = self.members.get(node_id)
-        return member.incarnation if member is not None else 0
+        known = (self.members if self.writers is None else self.writers).get(node_id)
+        return known.incarnation if known is not None else 0
 
     def copy(self) -> StoreState:
         """Return a copy of the store's contents that changes independently, as for a replica."""
@@ -248,12 +245,8 @@ class Transaction:
         """The cluster's state and the id of the server process, which most replies contain."""
         record, state = self.state.record, self.state
         unverified = record is not None and record.identity != self.identity
-        verification = (
-            state.quarantine_until_ms
-            if unverified and state.unverified_identity == self.identity
-            else 0
-        )
-        return View(record, self.identity, verification)
+        is_verifying = unverified and state.unverified_identity == self.identity
+        return View(record, self.identity, state.quarantine_until_ms if is_verifying else 0)
 
     @property
     def layout(self) -> int:

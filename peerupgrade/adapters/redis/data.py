@@ -106,16 +106,8 @@ class _StoreClock:
 class RedisData:
     """Reads and writes the documents of the application's shared data in Redis.
 
-    Args:
-        connect: Makes a client for the server.
-        own: The node's permanent connection to the server.
-        cluster: The name of the cluster.
-        timeout_s: The limit for each reply.
-        replicas: How many replicas must confirm the documents that are moved here from another
-            server.
-        receipts: Tells whether the store is anonymous.
-        is_partition: Whether the shared data is split across servers, and this object handles only
-            one part of it.
+    `own` is the node's permanent connection, and `receipts` tells whether the store is anonymous.
+    The `replicas` must confirm the documents that are moved here from another server.
     """
 
     def __init__(
@@ -195,18 +187,16 @@ class RedisData:
         else:
             raws = await connection.ask(b"HMGET", name, *request.keys) if request.keys else []
         documents = [None if raw is None else _stored(raw) for raw in raws]
-        live = tuple([await self._unless_expired(connection, document) for document in documents])
-        gone = (
-            at for at, document in enumerate(live) if document is None and documents[at] is not None
-        )
-        return Fetched(live, tuple(gone))
+        expired = []
+        for at, document in enumerate(documents):
+            if document and await self._has_expired(connection, document):
+                documents[at] = None
+                expired.append(at)
+        return Fetched(tuple(documents), tuple(expired))
 
-    async def _unless_expired(
-        self, connection: Commands, document: StoredDocument | None
-    ) -> StoredDocument | None:
-        if document is None or not document.expires_at_ms:
-            return document
-        return document if await self._clock.now_ms(connection) < document.expires_at_ms else None
+    async def _has_expired(self, connection: Commands, document: StoredDocument) -> bool:
+        at_ms = document.expires_at_ms
+        return bool(at_ms) and await self._clock.now_ms(connection) >= at_ms
 
     async def _scan(self, connection: Commands, request: Scan) -> Scanned:
         """Read the next page of the documents of a collection (a named set of shared data).
@@ -224,9 +214,8 @@ class RedisData:
         self._learn_size(request.collection, flat[1::2])
         documents = []
         for key, raw in zip(flat[::2], flat[1::2], strict=True):
-            stored = _stored(raw)
-            document = stored if request.expired else await self._unless_expired(connection, stored)
-            if document is not None:
+            document = _stored(raw)
+            if request.expired or not await self._has_expired(connection, document):
                 documents.append((key.decode(), document))
         following = cursor.decode()
         if following != _START:

@@ -223,65 +223,40 @@ _NO_CERTIFICATE = _Meaning(
     "append ?ssl_certfile=FILE&ssl_keyfile=FILE to the URL, or set tls-auth-clients no",
 )
 # By the exception, most specific first.
-_BY_CAUSE: tuple[tuple[type[BaseException], _Meaning], ...] = (
-    (
-        ssl.SSLError,
-        _Meaning(
-            ConfigError,
-            "failed the TLS handshake",
-            "use rediss:// only with a port for TLS",
-        ),
+_BY_CAUSE: Mapping[type[BaseException], _Meaning] = {
+    ssl.SSLError: _Meaning(
+        ConfigError, "failed the TLS handshake", "use rediss:// only with a port for TLS"
     ),
-    (
-        socket.gaierror,
-        _Meaning(
-            UnavailableError,
-            "has a host name that cannot be resolved",
-            "correct the name, or check the name service",
-        ),
+    socket.gaierror: _Meaning(
+        UnavailableError,
+        "has a host name that cannot be resolved",
+        "correct the name, or check the name service",
     ),
-    (
-        ConnectionRefusedError,
-        _Meaning(
-            UnavailableError,
-            "refused the connection",
-            "start the server there, or correct the address",
-        ),
+    ConnectionRefusedError: _Meaning(
+        UnavailableError, "refused the connection", "start the server there, or correct the address"
     ),
-    (
-        FileNotFoundError,
-        _Meaning(
-            UnavailableError,
-            "has no socket at that path",
-            "start the server there, or correct the path",
-        ),
+    FileNotFoundError: _Meaning(
+        UnavailableError,
+        "has no socket at that path",
+        "start the server there, or correct the path",
     ),
-    (
-        PermissionError,
-        _Meaning(
-            ConfigError,
-            "has a socket that this user may not use",
-            "give the user access to the socket, or run as another user",
-        ),
+    PermissionError: _Meaning(
+        ConfigError,
+        "has a socket that this user may not use",
+        "give the user access to the socket, or run as another user",
     ),
-    (TimeoutError, _SLOW),
-    (
-        ClosedError,
-        _Meaning(
-            UnavailableError,
-            "is not connected, because this node has closed the connection",
-            "try again, unless the node has stopped",
-        ),
+    TimeoutError: _SLOW,
+    ClosedError: _Meaning(
+        UnavailableError,
+        "is not connected, because this node has closed the connection",
+        "try again, unless the node has stopped",
     ),
-    (
-        ProtocolError,
-        _Meaning(
-            UnavailableError,
-            "does not speak the protocol of Redis",
-            "correct the port; one for TLS needs rediss://",
-        ),
+    ProtocolError: _Meaning(
+        UnavailableError,
+        "does not speak the protocol of Redis",
+        "correct the port; one for TLS needs rediss://",
     ),
-)
+}
 _STRICT_CODES = range(80, 100)  # of OpenSSL: what `VERIFY_X509_STRICT` misses in a certificate
 _MISMATCH_CODES = (62, 64)  # of a host name, and an IP address
 _EXPIRED_CODE = 10
@@ -343,7 +318,7 @@ def _meaning(error: Exception, url: StoreUrl) -> _Meaning:
         return _certificate(error)
     if isinstance(error, OSError) and error.errno in OUT_OF_FILES:
         return replace(_CLOSED, what="needs a socket, but there are too many open files")
-    known = next((meaning for kind, meaning in _BY_CAUSE if isinstance(error, kind)), _CLOSED)
+    known = next((_BY_CAUSE[kind] for kind in _BY_CAUSE if isinstance(error, kind)), _CLOSED)
     if isinstance(error, ssl.SSLError) and "CERTIFICATE_REQUIRED" in (error.reason or ""):
         known = _NO_CERTIFICATE
     if isinstance(error, ssl.SSLError) and error.reason:

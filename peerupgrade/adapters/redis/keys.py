@@ -7,11 +7,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import count
+from operator import methodcaller
+from typing import cast
 
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS, Layout
 from peerupgrade.errors import ConfigError
 
 BOOKS = ("told", "told-url", "raises", "commands")  # see `ports.Store.read_notes`
+
+
+def _key(name: str) -> str:
+    """Declare a property of `Keys` whose value is this name with the cluster's prefix."""
+    return cast("str", property(methodcaller("_named", name)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +30,22 @@ class Keys:
 
     cluster: str
 
+    record = _key("record")  # the cluster's state, and the scripts' own fields
+    members = _key("members")  # the state of each member, by its name
+    excluded = _key("excluded")  # the members that were removed by force
+    history = _key("history")
+    lock = _key("lock")  # the master's token, on each lock server
+    epoch = _key("epoch")  # the highest epoch, on each lock server
+    writers = _key("writers")  # the members that may write to a partition
+    gossip_key = _key("gossip-key")  # the secret of nodes without a keyring
+    receipts = _key("receipts")  # the latest writes of an anonymous store
+    ahead = _key("ahead")  # a raise that waits for acknowledgements; it expires
+    probe = _key("probe")  # tests whether the server accepts writes
+    collections = _key("collections")  # the names of all collections
+    steps = _key("steps")  # the progress of the application's hooks
+    record_channel = _key("record!")  # tells all nodes about the cluster's state
+    members_channel = _key("members!")  # tells the master about the members
+
     def __post_init__(self) -> None:
         if not self.cluster or set(self.cluster) & set("{}"):
             raise ConfigError(
@@ -33,64 +56,9 @@ class Keys:
     def _named(self, name: str) -> str:
         return f"pu:{{{self.cluster}}}:{name}"
 
-    @property
-    def record(self) -> str:
-        """The key of the hash with the cluster's state, and with internal fields of the scripts."""
-        return self._named("record")
-
-    @property
-    def members(self) -> str:
-        """The key of the hash that maps the name of each member to its state."""
-        return self._named("members")
-
-    @property
-    def excluded(self) -> str:
-        """The key of the hash that records, by name, the members that were removed by force."""
-        return self._named("excluded")
-
-    @property
-    def history(self) -> str:
-        """The key of the stream that logs the changes of the cluster."""
-        return self._named("history")
-
     def notes(self, book: str) -> str:
         """Return the key of a hash in which nodes keep notes, such as sent notifications."""
         return self._named(book)
-
-    @property
-    def lock(self) -> str:
-        """The key of the master's lock on each lock server, whose value is the master's token."""
-        return self._named("lock")
-
-    @property
-    def epoch(self) -> str:
-        """The key under which a server of the master's election keeps the highest epoch."""
-        return self._named("epoch")
-
-    @property
-    def writers(self) -> str:
-        """The key of the hash of the members that may write to one part of the shared data."""
-        return self._named("writers")
-
-    @property
-    def gossip_key(self) -> str:
-        """The key of the hash with the secret that encrypts gossip, for nodes without a keyring."""
-        return self._named("gossip-key")
-
-    @property
-    def receipts(self) -> str:
-        """The key of the hash in which an anonymous store notes its latest writes."""
-        return self._named("receipts")
-
-    @property
-    def ahead(self) -> str:
-        """The key of the hash with a raise that waits for acknowledgements. It expires."""
-        return self._named("ahead")
-
-    @property
-    def probe(self) -> str:
-        """The key that is used to test whether the server accepts writes."""
-        return self._named("probe")
 
     @property
     def kinds(self) -> dict[str, str]:
@@ -111,16 +79,6 @@ class Keys:
         """The keys that are passed to every Lua script about the cluster's state and members."""
         return (self.record, self.members, self.excluded, self.history, self.lock)
 
-    @property
-    def collections(self) -> str:
-        """The key of the set with the names of all collections of shared data."""
-        return self._named("collections")
-
-    @property
-    def steps(self) -> str:
-        """The key of the hash with the progress of the application's hooks."""
-        return self._named("steps")
-
     def records(self, collection: str) -> str:
         """Return the key of the hash that holds the documents of a collection."""
         return self._named(f"data:{collection}")
@@ -131,11 +89,6 @@ class Keys:
         named = (self._named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)
 
-    @property
-    def record_channel(self) -> str:
-        """The pub/sub channel on which all nodes hear about changes of the cluster's state."""
-        return self._named("record!")
-
     def targets(self, database: int) -> tuple[str, str]:
         """Return the channels of the record and the members, in the form of `_broadcast.lua`."""
         return f"{database}{self.record_channel}", f"{database}{self.members_channel}"
@@ -143,11 +96,6 @@ class Keys:
     def node_channel(self, node_id: str) -> str:
         """Return the pub/sub channel for messages to one node."""
         return f"{self.record_channel}{node_id}"
-
-    @property
-    def members_channel(self) -> str:
-        """The pub/sub channel on which the master hears about changes of members."""
-        return self._named("members!")
 
 
 def slot_of(cluster: str) -> int:

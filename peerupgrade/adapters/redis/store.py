@@ -34,7 +34,7 @@ from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.requirements import require_commands
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.servers import PartitionClient, Servers
-from peerupgrade.adapters.wire import (
+from peerupgrade.adapters.wire.fields import (
     RecordChange,
     broadcast_from_text,
     broadcast_to_text,
@@ -461,7 +461,8 @@ def _read_reply(raw: Sequence[Any], view: View) -> Reply:
             return Claimed(view.record.epoch, view)
         case "refused":
             rule, other, tombstone = rest
-            return Refused(rule, view, _member(other), _tombstone(tombstone))
+            member = member_from_fields(_decode(other)) if other else None
+            return Refused(rule, view, member, _tombstone(tombstone))
         case "not_member":
             return NotMember(view, _tombstone(rest[0]))
         case _:
@@ -500,15 +501,12 @@ def _view(raw: Sequence[Any], known: ClusterRecord | None) -> tuple[View, Mappin
     if isinstance(stored, str):  # instead of its fields
         return View(known, identity), {}
     fields = _map(stored)
-    return _view_of(fields, identity), fields
-
-
-def _view_of(fields: Mapping[str, str], identity: str) -> View:
     if "generation" not in fields:
-        return View(None, identity)
+        return View(None, identity), fields
     record = record_from_fields(fields)
     is_unverified = record.identity != identity and fields.get("_unverified_identity") == identity
-    return View(record, identity, _number(fields, "_quarantine_until_ms") if is_unverified else 0)
+    until_ms = _number(fields, "_quarantine_until_ms") if is_unverified else 0
+    return View(record, identity, until_ms), fields
 
 
 def _number(fields: Mapping[str, str], name: str) -> int:
@@ -586,10 +584,6 @@ def _collection(
         converted=int(about.get("converted", 0)),
         started_at_ms=int(about.get("started_at_ms", 0)),
     )
-
-
-def _member(text: str) -> Member | None:
-    return member_from_fields(_decode(text)) if text else None
 
 
 def _tombstone(text: str) -> Tombstone | None:

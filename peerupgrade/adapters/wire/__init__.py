@@ -5,10 +5,8 @@ gossip; import them by name.
 """
 
 from peerupgrade.adapters.wire.fields import (
-    RESTORE_HINT,
     RecordChange,
     broadcast_from_text,
-    broadcast_to_text,
     hook_from_fields,
     member_from_fields,
     member_to_fields,
@@ -22,10 +20,8 @@ from peerupgrade.adapters.wire.fields import (
 )
 
 __all__ = [
-    "RESTORE_HINT",
     "RecordChange",
     "broadcast_from_text",
-    "broadcast_to_text",
     "hook_from_fields",
     "member_from_fields",
     "member_to_fields",

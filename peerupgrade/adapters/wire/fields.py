@@ -170,10 +170,8 @@ def _to_field(item: object) -> str | dict[str, str]:
         return _clean(item)
     if isinstance(item, int):
         return str(int(item))  # True becomes "1"
-    if isinstance(item, ClusterRecord):
-        return record_to_fields(item)
-    if isinstance(item, Member):
-        return member_to_fields(item)
+    if isinstance(item, _NESTED):
+        return _flat(item)
     return msgspec.json.encode(item).decode()
 
 

@@ -6,6 +6,7 @@ Both guards keep a bounded number of entries, whatever is sent.
 from __future__ import annotations
 
 from collections import OrderedDict
+from dataclasses import dataclass
 
 WINDOW = 4096  # frames of one sender, to any receiver, that may arrive out of order
 _SESSIONS_MAX = 4096
@@ -94,9 +95,7 @@ class SourceLimits:
         self._known[source] = _Bucket(self._burst, now_s)
 
 
+@dataclass(slots=True)
 class _Bucket:
-    __slots__ = ("at_s", "tokens")
-
-    def __init__(self, tokens: float, at_s: float = 0.0) -> None:
-        self.tokens = tokens
-        self.at_s = at_s
+    tokens: float
+    at_s: float = 0.0

@@ -302,13 +302,7 @@ class _Digest(Struct, array_like=True, gc=False, frozen=True):
 
 
 _decode_digest = msgspec.msgpack.Decoder(_Digest).decode
-
-
-def _digest_from_bytes(data: bytes) -> Digest:
-    return Digest(*astuple(_decode_digest(data)))
-
-
-_digest = _cached(_digest_from_bytes, 256)
+_digest = _cached(lambda data: Digest(*astuple(_decode_digest(data))), 256)
 
 
 class _Layout:
