@@ -40,13 +40,9 @@ def read_toml(
 ) -> dict[str, Any]:
     """Read a TOML file of settings, and refuse keys that are unknown or under the wrong header.
 
-    Args:
-        path: The file to read.
-        known: The keys that are allowed at the top level.
-        in_tables: The known keys that may also appear in a table.
-        harmless: The known keys that a table may also use with another meaning, such as a label
-            named `zone`. Such a key is accepted in a table, but with a warning that it may be
-            misplaced, unless the file also sets it at the top level.
+    The `known` keys are allowed at the top level, and those `in_tables` in a table, too. A table
+    may use a `harmless` key with another meaning, such as a label named `zone`. That gets a warning
+    that it may be misplaced, unless the file also sets it at the top level.
 
     Raises:
         ConfigError: The file cannot be read, is not TOML, or has an unknown or a misplaced key.

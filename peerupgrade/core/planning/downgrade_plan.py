@@ -88,10 +88,8 @@ def plan_downgrade(
         for member in snapshot.members.values()
         if not takes_part(member) and member.installed > command.version
     ]
-    strategy, warnings = (
-        rollout.strategy,
-        platform_warnings(left_alone if order else (), command.version),
-    )
+    strategy = rollout.strategy
+    warnings = platform_warnings(left_alone if order else (), command.version)
     if rollback is None:
         warnings = (*monitoring_warnings(snapshot, members, strategy, None), *warnings)
     else:

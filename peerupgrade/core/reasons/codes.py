@@ -68,12 +68,8 @@ def reason(
 ) -> Callable[[Callable[_P, _R]], Reason[_P, _R]]:
     """Declare a function as a kind of blocker.
 
-    The first line of the function's docstring is its meaning in the guide.
-
-    Args:
-        remedy: The general remedy, for the guide. Each `Blocker` has the remedy for its own case.
-        traits: The properties that all its cases have.
-        code: The name for API clients; by default, the name of the function.
+    The guide shows the first line of its docstring and the general `remedy`; each `Blocker` has the
+    remedy for its own case. API clients know it by `code`, by default the name of the function.
     """
 
     def declare(describe: Callable[_P, _R]) -> Reason[_P, _R]:

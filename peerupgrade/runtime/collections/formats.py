@@ -9,7 +9,7 @@ then encoded. The payload of a document is the encoded value in msgpack: see `ty
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
 import msgspec
@@ -42,6 +42,7 @@ class Format:
     downgrade: Codec | None
 
 
+@dataclass(eq=False)
 class Formats:
     """The registered data formats of one collection, and the conversions between them.
 
@@ -52,18 +53,12 @@ class Formats:
             even if all members could read them with their types.
     """
 
-    def __init__(
-        self,
-        collection: str,
-        parse: Callable[[str], Version] = parse_version,
-        keeps_types: Callable[[], bool] = lambda: True,
-    ) -> None:
-        self.collection = collection
-        self.is_plain = False
-        self._parse = parse
-        self._keeps_types = keeps_types
-        self._formats: list[Format] = []
-        self._places: dict[str, int] = {}  # key of a version -> place in the list
+    collection: str
+    parse: Callable[[str], Version] = parse_version
+    keeps_types: Callable[[], bool] = lambda: True
+    is_plain: bool = False
+    _formats: list[Format] = field(default_factory=list)
+    _places: dict[str, int] = field(default_factory=dict)  # key of a version -> place in the list
 
     def register(
         self,
@@ -83,7 +78,7 @@ class Formats:
             ConfigError: The format is not newer than the previous one, or has no upgrade.
             VersionError: The version cannot be read.
         """
-        parsed = self._parse(version)
+        parsed = self.parse(version)
         if self._formats and parsed <= self._formats[-1].version:
             raise ConfigError(
                 f"format {version} of {self.collection!r} is registered after"
@@ -236,7 +231,7 @@ class Formats:
         """
         fmt = self._formats[place]
         is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
-        keeps_types = self._keeps_types() and not (is_own or self.is_plain)
+        keeps_types = self.keeps_types() and not (is_own or self.is_plain)
         return types.encode(fmt.encode(value), keeps_types=keeps_types)
 
     def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
@@ -265,7 +260,7 @@ class Formats:
         )
 
     def _index(self, name: str) -> int:
-        place = self._places.get(self._parse(name).key)
+        place = self._places.get(self.parse(name).key)
         if place is not None:
             return place
         known = ", ".join(map(str, self.versions)) or "none"

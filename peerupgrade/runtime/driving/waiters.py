@@ -37,7 +37,7 @@ class Waiters:
                 future.set_result(None)
 
 
-async def finishes_within(work: Awaitable[None], timeout_s: float | None) -> bool:
+async def finishes_within(work: Awaitable[object], timeout_s: float | None) -> bool:
     """Await `work` and return True, or cancel it and return False after `timeout_s`."""
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):  # `wait_for` can ignore that it was cancelled

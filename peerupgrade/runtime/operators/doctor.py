@@ -238,14 +238,8 @@ def _check_record(snapshot: Snapshot, partitions: int) -> list[Finding]:
     findings += _check_partitions(snapshot, partitions)
     findings += check_gossip_reach(snapshot)
     if snapshot.record is not None and not snapshot.verified:
-        findings.append(
-            Finding(
-                "warning",
-                "store",
-                "its identity has changed, and the members have not verified it yet",
-                "see what is missing: peerupgrade why",
-            )
-        )
+        text = "its identity has changed, and the members have not verified it yet"
+        findings.append(Finding("warning", "store", text, "see what is missing: peerupgrade why"))
     return findings
 
 

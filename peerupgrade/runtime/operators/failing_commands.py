@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 import msgspec
 
@@ -28,12 +29,10 @@ async def report_failing_commands(
             lambda: [(error.message, error.hint) for error in find()]
         )
         if problems != reported:
-            try:
-                text = msgspec.json.encode(problems).decode() if problems else ""
+            text = msgspec.json.encode(problems).decode() if problems else ""
+            with suppress(PeerUpgradeError):  # the next round repeats it
                 await store.write_notes(BOOK, {name: text})
                 reported = problems
-            except PeerUpgradeError:
-                pass  # the next round repeats it
         await asyncio.sleep(_INTERVAL_S)
 
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.ports import Traffic
 from peerupgrade.adapters.redis.link import RedisLink
+from peerupgrade.adapters.threads import import_in_thread
 from peerupgrade.adapters.time_limits import listening_for
-from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_output import NodeEvent, OutputLine
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.structs.status import Finding
@@ -544,11 +544,8 @@ class Operations:
         if not report.live or report.snapshot is None:
             raise UnavailableError("the records cannot be read", hint=report.note)
         stored, views = report.snapshot.whole_collections, report.snapshot.parts
-        missing = [
-            name
-            for name, collection in stored.items()
-            if collection.counts and not self._can_read(name)
-        ]
+        readable = {name for name, formats in self.application.formats.items() if formats.versions}
+        missing = [name for name, view in stored.items() if view.counts and name not in readable]
         if missing or self.core.membership.config.installed < wanted:
             raise self._no_codecs(wanted, missing, report.snapshot)
         return [
@@ -556,10 +553,6 @@ class Operations:
             for name, formats in sorted(self.application.formats.items())
             if name in stored
         ]
-
-    def _can_read(self, collection: str) -> bool:
-        formats = self.application.formats.get(collection)
-        return formats is not None and bool(formats.versions)
 
     def _no_codecs(self, wanted: Version, missing: list[str], snapshot: Snapshot) -> RefusedError:
         if missing:

@@ -80,7 +80,8 @@ class StoreCopy:
             return True
         members = self.snapshot.members.values()
         has_ended = any(member.has_lease_ended(store_now_ms) for member in members)
-        return has_ended or is_data_pending(self.snapshot) or _has_job(self.snapshot.record)
+        has_job = self.snapshot.record is not None and self.snapshot.record.job is not None
+        return has_ended or is_data_pending(self.snapshot) or has_job
 
     def begin_read(self) -> None:
         """Hold back broadcast changes of members from now on, to apply them to a read's result."""
@@ -98,7 +99,3 @@ class StoreCopy:
             return
         self.snapshot, self._read_at_s = snapshot, now_s
         self._apply(later)
-
-
-def _has_job(record: ClusterRecord | None) -> bool:
-    return record is not None and record.job is not None

@@ -211,10 +211,8 @@ class ApplicationRunner:
                 async with self._switching:
                     if self._told is not None:
                         version, told = self._told
-                        self._told = (
-                            version,
-                            await self._application.switches.run(version, None, told),
-                        )
+                        told = await self._application.switches.run(version, None, told)
+                        self._told = version, told
                     return
             except Exception as error:  # noqa: BLE001 - callbacks may raise anything
                 _log_failure("an on_acting callback", error)

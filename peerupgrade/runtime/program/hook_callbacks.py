@@ -126,13 +126,8 @@ class HookRecorder:
     ) -> None:
         self.keeps_types = keeps_types
         self._store, self._loop = store, asyncio.get_running_loop()
-        self._run = run
+        self._token, self.epoch = run.token, run.epoch
         self.state = state
-
-    @property
-    def epoch(self) -> int:
-        """The epoch of the master that runs this hook."""
-        return self._run.epoch
 
     async def save(self, **changes: Any) -> None:
         """Save the progress of a hook in the store, with these fields changed.
@@ -145,8 +140,8 @@ class HookRecorder:
         state = self.state = replace(self.state, number=self.state.number + 1)
         new = replace(state, **changes)
         request = SaveHook(
-            self._run.token,
-            self._run.epoch,
+            self._token,
+            self.epoch,
             new.phase,
             new.version,
             new.name,
@@ -175,20 +170,17 @@ class HookRecorder:
                 return UnavailableError(what + str(reply), hint=_LET_IT_FAIL)
             case Fenced(view):
                 master = view.record.master if view.record else ""
+                rule: str = Rule.FENCED
                 reason = f"this node lost mastership{f' to {master}' if master else ''}"
-                return RefusedError(what + reason, rule=Rule.FENCED, hint=_LET_IT_FAIL)
             case Refused(rule=Rule.HOOK_FINISHED as rule):
                 reason = "the hook has already succeeded, or an operator has skipped it"
-                return RefusedError(what + reason, rule=rule, hint=_LET_IT_FAIL)
             case Refused(rule=rule):
                 reason = "the hook is no longer due, because the raise was withdrawn or paused"
-                return RefusedError(what + reason, rule=rule, hint=_LET_IT_FAIL)
             case Conflict():
-                reason = "a later run of the hook has saved its own"
-                return RefusedError(what + reason, rule=Rule.LATE, hint=_LET_IT_FAIL)
+                rule, reason = Rule.LATE, "a later run of the hook has saved its own"
             case _:
-                reason = "the store has changed and is not verified yet"
-                return RefusedError(what + reason, rule=Rule.UNVERIFIED, hint=_LET_IT_FAIL)
+                rule, reason = Rule.UNVERIFIED, "the store has changed and is not verified yet"
+        return RefusedError(what + reason, rule=rule, hint=_LET_IT_FAIL)
 
 
 def _encode(checkpoint: Any, name: str, *, keeps_types: bool) -> str:
