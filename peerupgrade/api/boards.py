@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from msgspec.structs import asdict, replace
 
 from peerupgrade.api.concerns import (
-    make_headline,
+    headline_of,
     shown_concerns,
     shown_headline,
     stopped_by,
@@ -135,15 +135,7 @@ class _Latest:
             upgrade=_timeless(upgrade),
             why=_timeless(why),
             headline=replace(
-                make_headline(
-                    why.blockers,
-                    upgrade.rollout,
-                    members,
-                    report.now_ms,
-                    upgrade.failed_starts,
-                    failed_jobs=upgrade.failed_jobs,
-                    failing=upgrade.failing,
-                ),
+                headline_of(why.blockers, upgrade, members),
                 shown_text=shown_headline(why.blockers, upgrade, members).text,
                 stopped=stopped_by(upgrade) is not None,
             ),

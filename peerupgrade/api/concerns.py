@@ -46,7 +46,7 @@ def find_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
             text = text if variants[kind] <= VARIANTS_MAX else ""
         groups.setdefault((kind, text), []).append(blocker)
     concerns = (_concern(group, are_equal=bool(text)) for (_, text), group in groups.items())
-    return tuple(sorted(concerns, key=_rank))
+    return tuple(sorted(concerns, key=lambda concern: (not concern.urgent, concern.in_progress)))
 
 
 def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
@@ -59,10 +59,6 @@ def shown_concerns(blockers: Iterable[Blocker]) -> tuple[Concern, ...]:
     return find_concerns(
         blocker for blocker in blockers if blocker.code != rollout_reasons.under_way.code
     )
-
-
-def _rank(concern: Concern) -> tuple[bool, bool]:
-    return not concern.urgent, concern.in_progress
 
 
 def _concern(group: Sequence[Blocker], *, are_equal: bool) -> Concern:
@@ -127,6 +123,21 @@ def _ends_by_itself(concern: Concern) -> bool:
     return concern.ways[0].act == Act.WAIT if concern.ways else concern.in_progress
 
 
+def headline_of(
+    blockers: Sequence[Blocker] | None, upgrade: Upgrade, members: Iterable[Member] | None
+) -> Headline:
+    """Return the headline for everything that a node reports about the upgrade."""
+    return make_headline(
+        blockers,
+        upgrade.rollout,
+        members,
+        upgrade.now_ms,
+        upgrade.failed_starts,
+        failed_jobs=upgrade.failed_jobs,
+        failing=upgrade.failing,
+    )
+
+
 def shown_headline(
     blockers: Sequence[Blocker] | None,
     upgrade: Upgrade,
@@ -139,21 +150,10 @@ def shown_headline(
     With `brief`, it leaves out the evidence, for screens that list the blockers below it.
     """
     rollout = upgrade.rollout
-    headline = make_headline(
-        blockers,
-        rollout,
-        members,
-        upgrade.now_ms,
-        upgrade.failed_starts,
-        failed_jobs=upgrade.failed_jobs,
-        failing=upgrade.failing,
-    )
+    headline = headline_of(blockers, upgrade, members)
     if headline.text.startswith(_DEGRADED):
-        return (
-            replace(headline, text=f"{_DEGRADED}: {'; '.join(upgrade.failing[:VARIANTS_MAX])}")
-            if brief
-            else headline
-        )
+        text = f"{_DEGRADED}: {'; '.join(upgrade.failing[:VARIANTS_MAX])}"
+        return replace(headline, text=text) if brief else headline
     is_busy = headline.state == "busy"
     if is_busy and rollout is not None and rollout.phase is RolloutPhase.ABORTED:
         return replace(headline, text="Stopping: the rollout was aborted")

@@ -12,6 +12,7 @@ from peerupgrade.errors import ConfigError
 
 JSON = "application/json"
 EVENT_STREAM = "text/event-stream"
+HTML = "text/html; charset=utf-8"
 
 P = ParamSpec("P")
 Q = TypeVar("Q")
@@ -111,15 +112,18 @@ class Call(Endpoint[P, Q, R]):
     def __get__(self, caller: Caller | None, owner: type) -> Any:
         if caller is None:
             return self
-
-        def call(*args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R]:
-            return caller.call(self, self.make_request(*args, **kwargs))
-
-        return call
+        return lambda *args, **kwargs: caller.call(self, self.make_request(*args, **kwargs))
 
 
 class Get(Call[P, Q, R]):
     """An endpoint that takes its parameters from the path and the query."""
+
+
+class Page(Get[P, Q, R]):
+    """A file for browsers that says nothing about the cluster."""
+
+    scope = Scope.PAGE
+    media_type = HTML
 
 
 class Post(Call[P, Q, R]):
@@ -142,8 +146,4 @@ class Stream(Endpoint[P, Q, R]):
     def __get__(self, caller: Caller | None, owner: type) -> Any:
         if caller is None:
             return self
-
-        def stream(*args: P.args, **kwargs: P.kwargs) -> AsyncIterator[R]:
-            return caller.stream(self, self.make_request(*args, **kwargs))
-
-        return stream
+        return lambda *args, **kwargs: caller.stream(self, self.make_request(*args, **kwargs))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peerupgrade.api.declare import Endpoint, Get, Post, Stream
+from peerupgrade.api.declare import HTML, Endpoint, Get, Page, Post, Stream
 from peerupgrade.api.structs import conversion, requests, status
 from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
@@ -23,7 +23,6 @@ from peerupgrade.api.structs.upgrade import (
 )
 from peerupgrade.api.tokens import Scope
 
-_HTML = "text/html; charset=utf-8"
 _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 
 
@@ -86,44 +85,21 @@ class NodeOperations:
 class PageOperations:
     """The endpoints that serve the live page and the guide to browsers."""
 
-    guide = Get(
-        "/guide",
-        NoParameters,
-        str,
-        "Show the contents of the guide, for browsers.",
-        scope=Scope.PAGE,
-        media_type=_HTML,
-    )
-    guide_page = Get(
-        "/guide/{topic}",
-        requests.GuidePage,
-        str,
-        "Show a page of the guide.",
-        scope=Scope.PAGE,
-        media_type=_HTML,
-    )
-    ui = Get(
-        "/ui",
-        NoParameters,
-        str,
-        "Show the live page of the cluster, for browsers.",
-        scope=Scope.PAGE,
-        media_type=_HTML,
-    )
-    ui_script = Get(
+    guide = Page("/guide", NoParameters, str, "Show the contents of the guide, for browsers.")
+    guide_page = Page("/guide/{topic}", requests.GuidePage, str, "Show a page of the guide.")
+    ui = Page("/ui", NoParameters, str, "Show the live page of the cluster, for browsers.")
+    ui_script = Page(
         "/ui/app.js",
         NoParameters,
         str,
         "Return the script of the live page.",
-        scope=Scope.PAGE,
         media_type="text/javascript; charset=utf-8",
     )
-    ui_style = Get(
+    ui_style = Page(
         "/ui/app.css",
         NoParameters,
         str,
         "Return the style sheet of the live page.",
-        scope=Scope.PAGE,
         media_type="text/css; charset=utf-8",
     )
     ui_plain = Get(
@@ -131,7 +107,7 @@ class PageOperations:
         NoParameters,
         str,
         "Show the status for browsers without JavaScript.",
-        media_type=_HTML,
+        media_type=HTML,
     )
     board = Stream(
         "/v1/board",

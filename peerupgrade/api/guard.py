@@ -63,8 +63,8 @@ class Guard:
 
     def check(self, request: web.Request, scope: Scope) -> str:
         """Raise `HttpError` unless a request may use `scope`; return its token's name, or ""."""
-        if not self._loopback:
-            self._check_rate(request)
+        if not self._loopback and not self._limits.allow(request.remote or "", time.monotonic()):
+            raise HttpError(429, "too many requests", "wait a moment")
         _check_origin(request)
         if scope is Scope.PAGE:
             return ""
@@ -83,10 +83,6 @@ class Guard:
                 f"use a token with the scope {scope.name.lower()}",
             )
         return token.name
-
-    def _check_rate(self, request: web.Request) -> None:
-        if not self._limits.allow(request.remote or "", time.monotonic()):
-            raise HttpError(429, "too many requests", "wait a moment")
 
 
 def _check_host(request: web.Request) -> None:

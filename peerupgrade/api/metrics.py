@@ -158,11 +158,7 @@ class _Collector:
 def _node(status: NodeStatus) -> Iterator[Metric]:
     yield _gauge(MetricName.NODE_READY, float(status.ready))
     yield _gauge(MetricName.NODE_MASTER, float(bool(status.epoch)))
-    versions = {
-        "name": status.name,
-        "installed": str(status.installed),
-        "operating": str(status.operating or ""),
-    }
+    versions = (status.name, status.installed, status.operating or "")
     yield _labelled(MetricName.NODE_INFO, [(versions, 1.0)])
     if status.health is not None:
         healthy = float(status.health.state is HealthState.HEALTHY)
@@ -186,11 +182,8 @@ def _jobs(status: NodeStatus, report: ClusterReport) -> Iterator[Metric]:
     """Build the metrics of this node's jobs. The master adds those that only other members have."""
     names = sorted({*status.jobs, *(job.name for job in report.jobs)})
     working = {run.name for run in status.job_runs if run.state is not JobState.FAILING}
-    works = [({"name": name}, float(name in working)) for name in names]
-    ages = [
-        ({"name": run.name, "state": str(run.state)}, _age_s(run.since_ms, report.now_ms))
-        for run in status.job_runs
-    ]
+    works = [([name], float(name in working)) for name in names]
+    ages = [([run.name, run.state], _age_s(run.since_ms, report.now_ms)) for run in status.job_runs]
     if names:
         yield _labelled(MetricName.JOB_WORKS, works)
         yield _labelled(MetricName.JOB_AGE, ages)
@@ -211,8 +204,7 @@ def _gossip(gossip: GossipView | None, traffic: Traffic | None) -> Iterator[Metr
         return
     states = Counter(gossip.not_alive.values())
     states[Condition.ALIVE] = len(gossip.sightings) - len(gossip.not_alive)
-    nodes = [({"state": str(state)}, float(states[state])) for state in Condition]
-    yield _labelled(MetricName.GOSSIP_NODES, nodes)
+    yield _labelled(MetricName.GOSSIP_NODES, [([state], states[state]) for state in Condition])
     yield _counter(MetricName.PACKETS_SENT, {"": traffic.sent})
     yield _counter(MetricName.BYTES_SENT, {"": traffic.sent_bytes})
     yield _counter(MetricName.PACKETS_RECEIVED, {"": traffic.received})
@@ -221,24 +213,20 @@ def _gossip(gossip: GossipView | None, traffic: Traffic | None) -> Iterator[Metr
 
 
 def _record(record: ClusterRecord, now_ms: int) -> Iterator[Metric]:
-    versions = {"acting": str(record.acting or ""), "data": str(record.data or "")}
-    yield _labelled(MetricName.CLUSTER_INFO, [(versions, 1.0)])
+    yield _labelled(MetricName.CLUSTER_INFO, [([record.acting or "", record.data or ""], 1.0)])
     yield _gauge(MetricName.SETTLED, float(record.is_settled))
     yield _ages(record, now_ms)
 
 
 def _members(snapshot: Snapshot) -> Iterator[Metric]:
     states = groups.by_membership(snapshot)
-    by_state = [
-        ({"membership": str(state)}, len(states.get(state, ()))) for state in MembershipState
-    ]
+    by_state = [([state], len(states.get(state, ()))) for state in MembershipState]
     yield _labelled(MetricName.MEMBERS, by_state)
-    installed = sorted(
-        (version.text, len(names)) for version, names in groups.by_installed(snapshot)
-    )
-    by_version = [({"installed": version}, count) for version, count in installed]
-    yield _labelled(MetricName.MEMBERS_INSTALLED, by_version)
-    yield from _rollout(snapshot)
+    by_version = [([version.text], len(names)) for version, names in groups.by_installed(snapshot)]
+    yield _labelled(MetricName.MEMBERS_INSTALLED, sorted(by_version))
+    if (in_rollout := rollout_states(snapshot)) is not None:
+        samples = [([state], count) for state, count in sorted(in_rollout.items())]
+        yield _labelled(MetricName.ROLLOUT_MEMBERS, samples)
 
 
 def _blocker_ages(report: ClusterReport) -> Metric:
@@ -246,7 +234,7 @@ def _blocker_ages(report: ClusterReport) -> Metric:
     for blocker in report.blockers:
         since_ms[blocker.code].append(blocker.since_ms)
     by_code = [
-        ({"code": str(code)}, _age_s(min(filter(None, moments), default=0), report.now_ms))
+        ([code], _age_s(min(filter(None, moments), default=0), report.now_ms))
         for code, moments in sorted(since_ms.items())
     ]
     return _labelled(MetricName.BLOCKER_AGE, by_code)
@@ -261,21 +249,13 @@ def _ages(record: ClusterRecord, now_ms: int) -> Metric:
         "rollout_pause": rollout.pause if rollout is not None else None,
     }
     samples = [
-        ({"what": what, "by": pause.by}, _age_s(pause.at_ms, now_ms))
+        ([what, pause.by], _age_s(pause.at_ms, now_ms))
         for what, pause in pauses.items()
         if pause is not None
     ]
     if record.upgrade is not None:
-        started_at_ms = record.upgrade.started_at_ms
-        samples.append(({"what": "upgrade", "by": ""}, _age_s(started_at_ms, now_ms)))
+        samples.append((["upgrade", ""], _age_s(record.upgrade.started_at_ms, now_ms)))
     return _labelled(MetricName.AGE, samples)
-
-
-def _rollout(snapshot: Snapshot) -> Iterator[Metric]:
-    states = rollout_states(snapshot)
-    if states is not None:
-        samples = [({"state": state}, float(count)) for state, count in sorted(states.items())]
-        yield _labelled(MetricName.ROLLOUT_MEMBERS, samples)
 
 
 def _age_s(since_ms: int, now_ms: int) -> float:
@@ -304,11 +284,12 @@ def _histogram(name: MetricName, values: Mapping[str, Durations]) -> Metric:
     return family
 
 
-def _labelled(name: MetricName, samples: Iterable[tuple[dict[str, str], float]]) -> Metric:
+def _labelled(name: MetricName, samples: Iterable[tuple[Iterable[object], float]]) -> Metric:
     # Old label names go on the same samples, so that sums stay right.
     old = METRIC_LABELS.get(name, {})
     labels = (*name.labels, *old)
     family = GaugeMetricFamily(f"peerupgrade_{name}", name.meaning, labels=labels)
-    for values, value in samples:
+    for given, value in samples:
+        values = dict(zip(name.labels, map(str, given), strict=True))
         family.add_metric([values[old.get(label, label)] for label in labels], value)
     return family

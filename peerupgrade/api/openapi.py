@@ -27,9 +27,7 @@ _REF = "#/components/schemas/{name}"
 @cache
 def document() -> dict[str, Any]:
     """Build the OpenAPI 3.1 document that describes all endpoints of the HTTP API."""
-    kinds = {endpoint.request: None for endpoint in ENDPOINTS} | {
-        endpoint.response: None for endpoint in ENDPOINTS
-    }
+    kinds = dict.fromkeys([one.request for one in ENDPOINTS] + [one.response for one in ENDPOINTS])
     structs = [kind for kind in kinds if isinstance(kind, type) and issubclass(kind, Struct)]
     schemas, components = schema_components([Error, *structs], ref_template=_REF)
     refs = dict(zip([Error, *structs], schemas, strict=True))
@@ -119,7 +117,5 @@ def _describe_fields(components: dict[str, Any]) -> None:
 
 
 def _subclasses(kind: type) -> set[type]:
-    subclasses: set[type] = set(kind.__subclasses__())
-    for subclass in tuple(subclasses):
-        subclasses |= _subclasses(subclass)
-    return subclasses
+    direct: list[type] = kind.__subclasses__()
+    return set(direct).union(*map(_subclasses, direct))

@@ -6,7 +6,6 @@ field `live` is false.
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import aclosing, contextmanager
 from dataclasses import replace
@@ -14,14 +13,14 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
+from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.compat.guide import with_old_headings
-from peerupgrade.adapters.threads import in_thread
+from peerupgrade.adapters.threads import import_in_thread, in_thread
 from peerupgrade.api import responses, ui
 from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
 from peerupgrade.api.guard import HttpError
-from peerupgrade.api.late_import import import_in_thread
 from peerupgrade.api.node_output import NodeEvent
 from peerupgrade.api.node_view import ClusterReport, NodeView
 from peerupgrade.api.plain_page import plain_page
@@ -146,10 +145,8 @@ class Handlers:
         )
 
     @_streams(Contract.board)
-    async def _board(self, _: NoParameters) -> AsyncGenerator[Board]:
-        async with aclosing(self._boards.follow()) as boards:
-            async for board in boards:
-                yield board
+    def _board(self, _: NoParameters) -> AsyncGenerator[Board]:
+        return self._boards.follow()
 
     @_answers(Contract.ready)
     async def _ready(self, _: NoParameters) -> status.Ready:
@@ -257,7 +254,7 @@ class Handlers:
         node = self._view.status()
         revision = node.record.revision if node.record else 0
         acting = f"acting at {node.acting}" if node.acting else "no acting version yet"
-        now_ms = time.time_ns() // 1_000_000
+        now_ms = unix_ms()
         state = f"acts at {node.acting}" if node.acting else "has no acting version yet"
         sentence = f"The cluster {state}. The events of this node follow."
         return NodeEvent(now_ms, node.name, EventName.WATCHING, acting, revision, sentence)

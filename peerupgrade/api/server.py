@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Sequence
-from contextlib import aclosing, contextmanager
+from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from contextlib import aclosing
 from typing import Any
 
 import msgspec
@@ -40,7 +40,8 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
     One of the `tokens` is required for changes. Unless only this machine can reach the server
     (`loopback`), it is also required for everything else but probes and static pages.
     """
-    handlers, guard, slow = Handlers(view), Guard(tokens, loopback=loopback), _SlowRequests()
+    handlers, guard = Handlers(view), Guard(tokens, loopback=loopback)
+    slow: set[asyncio.Task[object]] = set()  # these requests would delay the shutdown
     app = web.Application(middlewares=[errors_as_json], client_max_size=_BODY_BYTES_MAX)
 
     def route(endpoint: Endpoint[Any, Any, Any]) -> _WebHandler:
@@ -50,10 +51,20 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
         async def respond(request: web.Request) -> web.StreamResponse:
             name = guard.check(request, endpoint.scope)
             parameters = _signed(await _read_parameters(request, endpoint), name)
-            with slow.tracked(endpoint):
+            task = asyncio.current_task()
+            assert task is not None
+            if endpoint.is_slow:
+                slow.add(task)
+            try:
                 return await send(request, endpoint, handler(handlers, parameters))
+            finally:
+                slow.discard(task)
 
         return respond
+
+    async def cancel_slow(_app: web.Application) -> None:
+        for task in slow:
+            task.cancel()
 
     for endpoint in ENDPOINTS:
         if endpoint.method == "POST":
@@ -65,7 +76,7 @@ def make_app(view: NodeView, tokens: Sequence[Token], loopback: bool) -> web.App
     for topic, section in SECTIONS.items():
         app.router.add_get(f"{Contract.guide.path}/{topic}", _lead_to(section))
     app.on_response_prepare.append(_protect_browsers)
-    app.on_shutdown.append(slow.cancel)
+    app.on_shutdown.append(cancel_slow)
     return app
 
 
@@ -174,30 +185,6 @@ async def _keep_alive(response: web.StreamResponse) -> None:
     while True:
         await asyncio.sleep(_KEEP_ALIVE_S)
         await response.write(b": keep-alive\n\n")
-
-
-class _SlowRequests:
-    """Tracks long-running HTTP requests, so that they can be cancelled when the node stops."""
-
-    def __init__(self) -> None:
-        self._tasks: set[asyncio.Task[object]] = set()
-
-    @contextmanager
-    def tracked(self, endpoint: Endpoint[Any, Any, Any]) -> Iterator[None]:
-        """During the block, let `cancel` end a slow request, which would delay the node's stop."""
-        task = asyncio.current_task()
-        assert task is not None
-        if endpoint.is_slow:
-            self._tasks.add(task)
-        try:
-            yield
-        finally:
-            self._tasks.discard(task)
-
-    async def cancel(self, _app: web.Application) -> None:
-        """Cancel the running requests that may take minutes, so that the server can stop."""
-        for task in self._tasks:
-            task.cancel()
 
 
 async def _protect_browsers(request: web.Request, response: web.StreamResponse) -> None:
