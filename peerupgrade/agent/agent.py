@@ -66,6 +66,7 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.node import internals_of
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
 from peerupgrade.runtime.program.version_reader import read_scheme
 from peerupgrade.runtime.resources.connections import (
@@ -114,11 +115,8 @@ def _read_agent(
 
     async def versions_of(now: Configuration) -> tuple[str, str]:
         text = await read_installed(now, version_reader(steps))
-        version, command = (
-            read_scheme(now.node).parse(text).text,
-            now.agent.lowest_supported_command,
-        )
-        if command:
+        version = read_scheme(now.node).parse(text).text
+        if command := now.agent.lowest_supported_command:
             return version, await lowest_supported_by(command, version)
         return version, now.value("lowest_supported")
 
@@ -260,8 +258,7 @@ class Agent:
                 stack.callback(asyncio.create_task(reap_orphans()).cancel)
             listener = await self._reopen_port(stack)
             self._node = await self._build(await self._with_installed())
-            if listener is not None:
-                self._node.listen_with(listener)
+            internals_of(self._node).role.listener = listener
             for problem in self._missing_programs():
                 log.warning("%s", problem)
             stack.push_async_callback(self._stop_node)
@@ -370,32 +367,33 @@ class Agent:
         """Create the agent's node, with the steps, probes and other commands as its callbacks."""
         continues = self._program is not None and self._program.is_adopted
         node = AgentNode(settings, continues=continues, read_store=self._reload.read_store)
-        own = self._own
+        own, internals = self._own, internals_of(node)
         if self._program is not None:
             node.on_acting(self._program.set_acting)
             node.supervise(self._program.supervision)
             if own.run_listen:
-                node.let_releases_take_over()
+                internals.role.takes_over = True
                 self._program.must_stop_first = node.stops_program_first
         turn_steps = with_tasks(own, self._turn_steps, state_directory(settings))
         if own.install_command:
             install, is_done = turn_steps["install"]
-            watched = self._install_stop.watching(install, node.note_install_ending)
+            watched = self._install_stop.watching(install, internals.application.turns.endings.note)
             turn_steps["install"] = watched, is_done
         if own.on_acting_command:
             tell = ActingCommand(own.on_acting_command, own.step_timeout_s)
             node.on_acting(tell)
-            node.remember_switches()
+            # The command may change a database, so an interrupted switch must be repeated.
+            internals.role.has_lasting_switches = True
             if "verify" in turn_steps:  # in a new pod, the program waits for what this writes
                 verify, is_done = turn_steps["verify"]
                 turn_steps["verify"] = tell.before(verify, lambda: node.acting), is_done
-        node.notify(self._notifying)
-        node.read_installed_with(self.read_versions)
+        internals.role.receivers = self._notifying
+        internals.read_installed_with(self.read_versions)
         if own.label_commands:
             node.read_labels_with(partial(read_labels, own))
             prepare, _ = turn_steps.get("prepare", (None, None))
             turn_steps["prepare"] = with_labels(node, prepare), None
-        node.look_up_with(partial(missing_programs, own, brought_by(turn_steps)))
+        internals.application.look_up = partial(missing_programs, own, brought_by(turn_steps))
         if any(own.commands()):
             prepare, _ = turn_steps.pop("prepare", (None, None))
             look_up = partial(missing_programs, own, brought_by(turn_steps))
@@ -493,7 +491,6 @@ class Agent:
         task.add_done_callback(self._reloads.discard)
 
     async def _read_again(self) -> None:
-        changed: frozenset[str] = frozenset()
         try:
             async with self._reading:  # one reload at a time, in the order of the signals
                 if self._program is not None:
@@ -562,14 +559,14 @@ def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnS
     prepare step in `turn_steps`, which runs before any node is taken down. That step then fails for
     a release that could not join the cluster.
     """
+    application = internals_of(node).application
     for phase in HookPhase:
         if command := getattr(own, phase.command):
-            node.on_every_raise(phase, HookCommand(phase, command))
+            application.hooks.register_command(phase, HookCommand(phase, command))
     if command := own.lowest_supported_command:
-        node.ask_lowest_supported_with(partial(lowest_supported_by, command))
+        application.lowest_supported_by = partial(lowest_supported_by, command)
         prepare, _ = turn_steps.get("prepare", (None, None))
-        checked = with_support_check(command, prepare, lambda: node.scheme, node.known_record)
-        turn_steps["prepare"] = checked, None
+        turn_steps["prepare"] = with_support_check(command, prepare, node), None
 
 
 def _identity(settings: Settings) -> tuple[str, ...]:

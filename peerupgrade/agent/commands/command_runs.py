@@ -36,6 +36,7 @@ from peerupgrade.agent.output.program_output import Lines
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.errors import ConfigError, DiskError, ProgramError, TimeLimitError
+from peerupgrade.runtime.driving.waiters import finishes_within
 
 log = logging.getLogger("peerupgrade")
 
@@ -282,9 +283,7 @@ async def _exit_status(where: str, process: Process, answer: CommandOutput | Non
     if answer is None:
         return await process.wait()
     while True:
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_TRIM_S):
-                await process.wait()
+        await finishes_within(process.wait(), _TRIM_S)
         if answer.size_bytes > OUTPUT_BYTES_MAX:
             raise ProgramError(
                 f"{where} printed more than {OUTPUT_BYTES_MAX:,} bytes",
@@ -341,9 +340,7 @@ async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
     async def copy() -> None:
         while not ended.is_set():
             await copy_new()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(_COPY_S):
-                    await ended.wait()
+            await finishes_within(ended.wait(), _COPY_S)
         await copy_new()
         lines.end()
 

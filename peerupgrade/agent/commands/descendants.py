@@ -65,13 +65,11 @@ class Descendants:
 
     def joining(self) -> Callable[[], None]:
         """Return a `preexec_fn` that moves a new child process into the program's Linux cgroup."""
-        group = self._cgroup
-        if group is not None:
-            try:
-                group.mkdir(exist_ok=True)
-            except OSError:
-                group = None  # the environment marks the process, too
-        procs = None if group is None else os.fsencode(group / "cgroup.procs")
+        procs = None
+        if self._cgroup is not None:
+            with suppress(OSError):  # the environment marks the process, too
+                self._cgroup.mkdir(exist_ok=True)
+                procs = os.fsencode(self._cgroup / "cgroup.procs")
 
         def join() -> None:
             if procs is None:
@@ -101,10 +99,7 @@ class Descendants:
         while found:
             processes.add(process := found.pop())
             found += children.pop(process.pid, ())
-        return sorted(
-            (process for process in processes if _is_running(process)),
-            key=lambda process: process.pid,
-        )
+        return sorted(filter(_is_running, processes), key=lambda process: process.pid)
 
     async def end(
         self,

@@ -20,8 +20,12 @@ from peerupgrade.adapters.listening import ListeningSockets
 from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.agent import activation
 from peerupgrade.agent.commands.descendants import Descendants
-from peerupgrade.agent.commands.missing_programs import find_lack, find_program
-from peerupgrade.agent.config.working_directory import lost_directory, working_directory
+from peerupgrade.agent.commands.missing_programs import find_lack
+from peerupgrade.agent.config.working_directory import (
+    find_program,
+    lost_directory,
+    working_directory,
+)
 from peerupgrade.base.telemetry.tracing import trace_variables
 from peerupgrade.errors import ConfigError, ProgramError
 

@@ -20,7 +20,12 @@ from typing import NamedTuple
 from peerupgrade.agent.commands.shell_text import SHELL, calls
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.agent.config.working_directory import located, lost_directory, working_directory
+from peerupgrade.agent.config.working_directory import (
+    find_program,
+    located,
+    lost_directory,
+    working_directory,
+)
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError
@@ -104,11 +109,6 @@ def with_lookup(look_up: LookUp, prepare: RunStep | None) -> RunStep:
     return run
 
 
-def find_program(name: str) -> str | None:
-    """Return the path of a program; None if it is missing or cannot be executed."""
-    return which(located(name) if os.sep in name else name)
-
-
 def find_lack(argv: Sequence[str]) -> Lack | None:
     """Inspect a command's program, interpreter and script; return what is lacking, or None."""
     program = find_program(argv[0])
@@ -124,11 +124,13 @@ def find_lack(argv: Sequence[str]) -> Lack | None:
         else:
             hint = "install it, or give its whole path: it is not in the PATH of the agent"
         return Lack(f"{masked(argv[0])}, which is missing or not executable", masked(hint))
-    name = Path(program).name
+    name, arguments = Path(program).name, argv[1:]
     if name == "env" or name in _STARTERS:
-        behind = _behind_env(argv[1:]) if name == "env" else _without(_OPTION, argv[1:])
+        behind = (
+            _behind_env(arguments) if name == "env" else [*dropwhile(_OPTION.fullmatch, arguments)]
+        )
         return find_lack(behind) if behind else None
-    return _lack_of_file(program) or _lack_of_argument(name, argv[1:])
+    return _lack_of_file(program) or _lack_of_argument(name, arguments)
 
 
 def _lack_of_sockets(argv: Sequence[str]) -> Lack | None:
@@ -155,10 +157,6 @@ def _install(path: str) -> str:
         return hint
     lost = lost_directory()
     return lost or f"{hint}; relative paths count from {working_directory().absolute()}"
-
-
-def _without(options: re.Pattern[str], words: Sequence[str]) -> Sequence[str]:
-    return [*dropwhile(options.fullmatch, words)]
 
 
 def _behind_env(words: Sequence[str]) -> Sequence[str]:
@@ -230,7 +228,7 @@ def _lack_of_file(path: str) -> Lack | None:
 def _lack_of_argument(program: str, arguments: Sequence[str]) -> Lack | None:
     """Return why the script among the arguments of a shell or Python cannot be run, or None."""
     is_shell = SHELL.fullmatch(program) is not None
-    arguments = _without(_FLAGS, arguments)
+    arguments = [*dropwhile(_FLAGS.fullmatch, arguments)]
     if not (is_shell or _PYTHON.fullmatch(program)) or not arguments:
         return None
     script = arguments[0]

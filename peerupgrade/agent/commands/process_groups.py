@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
+
+from peerupgrade.adapters.restart_requests import children
 
 
 class ProcessGroup:
@@ -42,9 +43,7 @@ class ProcessGroup:
                 continue
             yield process
             # psutil's `children` would read the status of every process on the machine.
-            with suppress(OSError):
-                for thread in Path(f"/proc/{process.pid}/task").iterdir():
-                    pids += map(int, (thread / "children").read_text("ascii").split())
+            pids += children(process.pid)
 
 
 def _process(pid: int) -> psutil.Process | None:

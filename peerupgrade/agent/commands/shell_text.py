@@ -12,10 +12,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import dropwhile, pairwise
 from pathlib import Path
-from shutil import which
 from typing import NamedTuple
 
-from peerupgrade.agent.config.working_directory import located
+from peerupgrade.agent.config.working_directory import find_program, located
 from peerupgrade.base.reading import bounded
 
 SHELL = re.compile(r"(ba|da|a|k|z)?sh")
@@ -63,16 +62,12 @@ def calls(argv: Sequence[str], *, is_last: bool = True, depth: int = 0) -> Itera
 def _is_program(word: str) -> bool:
     """Check whether an argument of a wrapper such as sudo is a program, not an option."""
     # sudo also finds these in sbin, which may not be in the agent's PATH.
-    return _path_of(word) is not None or word in ("reboot", "shutdown", "systemctl")
-
-
-def _path_of(program: str) -> str | None:
-    return which(located(program) if "/" in program else program)
+    return find_program(word) is not None or word in ("reboot", "shutdown", "systemctl")
 
 
 def _script_of(argv: Sequence[str]) -> str:
     """Return the text that a shell runs for a command; "" if it is not a shell script."""
-    name, path = Path(argv[0]).name, _path_of(argv[0])
+    name, path = Path(argv[0]).name, find_program(argv[0])
     with suppress(OSError, ValueError):
         if SHELL.fullmatch(name) or name in ("su", "flock", ".", "source"):
             for option, text in pairwise(argv[1:]):

@@ -12,7 +12,6 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,7 +19,7 @@ from typing import Any, get_origin
 
 from peerupgrade import settings
 from peerupgrade.adapters.compat.names import SETTINGS as OLD_SETTINGS
-from peerupgrade.adapters.compat.names import rename_settings
+from peerupgrade.adapters.compat.names import option_name, rename_settings
 from peerupgrade.agent.config import settings as agent_settings
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.settings import AgentSettings, CheckSettings
@@ -177,7 +176,8 @@ def _read_secret(chosen: dict[str, Any], name: str) -> None:
 
 
 def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
-    for names in _alternatives():
+    for first in dict.fromkeys(one.instead_of for one in DECLARED.values() if one.instead_of):
+        names = [first, *(name for name, one in DECLARED.items() if one.instead_of == first)]
         _override(chosen, source, names)
     chosen |= source
 
@@ -203,21 +203,12 @@ def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
         for overridden in (name, f"{name}_file"):
             if chosen.pop(overridden, None):
                 texts.warn_once(
-                    f"{_option_name(name)} is empty, which turns off {overridden} of the file or"
+                    f"{option_name(name)} is empty, which turns off {overridden} of the file or"
                     " the environment"
                 )
 
 
-def _alternatives() -> Iterator[tuple[str, ...]]:
-    alternatives = defaultdict[str, list[str]](list)
-    for name, declared in DECLARED.items():
-        if declared.instead_of:
-            alternatives[declared.instead_of].append(name)
-    for name, others in alternatives.items():
-        yield name, *others
-
-
-def _override(chosen: dict[str, Any], source: Mapping[str, Any], names: tuple[str, ...]) -> None:
+def _override(chosen: dict[str, Any], source: Mapping[str, Any], names: list[str]) -> None:
     given = [name for name in names if name in source]
     if len(given) > 1:
         raise ConfigError(f"{' and '.join(given)} are alternatives", hint="give only one of them")
@@ -236,7 +227,8 @@ def _from_file(file: str | None) -> dict[str, Any]:
         return {}
     known = [*DECLARED, *OLD_SETTINGS]
     table = read_toml(path, known, in_tables=CheckSettings.__struct_fields__, harmless=_HARMLESS)
-    _warn(rename_settings(table))
+    for warning in rename_settings(table):
+        _log.warning(warning)
     if isinstance(table.get("steps"), dict):
         table["steps"] = _step_words(table["steps"], f"steps in {path}")
     return {
@@ -259,7 +251,8 @@ def _step_words(tables: Mapping[str, Any], where: str) -> list[str]:
 def _from_environment() -> dict[str, Any]:
     """Read the settings from the `PEERUPGRADE_*` environment variables."""
     environment = variables((*DECLARED, *OLD_SETTINGS))
-    _warn(rename_settings(environment, variable_name))
+    for warning in rename_settings(environment, variable_name):
+        _log.warning(warning)
     return from_variables(DECLARED, environment, _split_pairs)
 
 
@@ -273,7 +266,7 @@ def _from_options(options: Mapping[str, Any]) -> dict[str, Any]:
     for name, value in options.items():
         if _is_empty(name, value):
             continue
-        option = _option_name(name)
+        option = option_name(name)
         kind, given = get_origin(DECLARED[name].plain), value
         if _has_items(name):
             given = tuple(item for word in value for item in texts.option_items(word))
@@ -289,11 +282,6 @@ def _has_items(name: str) -> bool:
 
 
 # --- warnings -------------------------------------------------------------------------------------
-
-
-def _warn(texts: Iterable[str]) -> None:
-    for text in texts:
-        _log.warning(text)
 
 
 def warnings(options: Mapping[str, Any]) -> Iterator[str]:
@@ -313,19 +301,15 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
             yield from texts.readings(variable, texts.unquoted_words(value))
     for name, given in options.items():
         if _is_empty(name, given) and not _is_turned_off(name, given):
-            yield f"{_option_name(name)} cannot be empty, so it counts as not given"
+            yield f"{option_name(name)} cannot be empty, so it counts as not given"
         elif _has_items(name):
-            yield from texts.readings(_option_name(name), given)
+            yield from texts.readings(option_name(name), given)
     for variable, hint in unknown_variables(known, map(variable_name, OLD_SETTINGS)):
         yield f"{variable} is not a setting and has no effect: {hint}"
     for name in ("store", "lock_servers"):
         given = options.get(name, ())
         if any(map(_PASSWORD.search, (given,) if isinstance(given, str) else given)):
             yield (
-                f"the password in {_option_name(name)} is visible to every user of this"
+                f"the password in {option_name(name)} is visible to every user of this"
                 f" machine: give it as {variable_name(name)} instead"
             )
-
-
-def _option_name(setting: str) -> str:
-    return f"--{setting.replace('_', '-')}"

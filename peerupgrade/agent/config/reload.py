@@ -75,9 +75,7 @@ def describe(changed: frozenset[str]) -> Iterator[str]:
 def _values(configuration: Configuration) -> dict[str, Any]:
     """Return the settings by name, with the content of `tokens`, so that an edit is a change."""
     values = {name: configuration.value(name) for name in DECLARED}
-    with suppress(OSError):  # reported when it is used
-        values["tokens"] = values["tokens"] and (
-            values["tokens"],
-            bounded.file_bytes(values["tokens"]),
-        )
+    if path := values["tokens"]:
+        with suppress(OSError):  # reported when it is used
+            values["tokens"] = path, bounded.file_bytes(path)
     return values

@@ -12,6 +12,7 @@ import os
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
+from shutil import which
 
 
 def _current() -> Path | None:
@@ -62,6 +63,11 @@ def located(path: str) -> str:
     """Resolve a path from the settings against the agent's working directory."""
     directory = working_directory()
     return path if directory == Path() else str(directory / path)
+
+
+def find_program(name: str) -> str | None:
+    """Return the path of the executable that a command with this name starts, or None."""
+    return which(located(name) if os.sep in name else name)
 
 
 def lost_directory() -> str:

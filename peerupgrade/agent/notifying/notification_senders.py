@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import time
+from contextlib import suppress
 from dataclasses import replace
 from email.utils import parsedate_to_datetime
 from functools import partial
@@ -91,14 +92,11 @@ async def _post(settings: AgentSettings, cluster: str, notification: Notificatio
 
 def _pause_s(retry_after: str) -> float:
     """Convert a `Retry-After` header, in seconds or as a date, to seconds; 0 if it is invalid."""
-    try:
+    with suppress(ValueError):
         return max(0.0, float(retry_after))
-    except ValueError:
-        pass
-    try:
+    with suppress(ValueError):
         return max(0.0, parsedate_to_datetime(retry_after).timestamp() - time.time())
-    except ValueError:
-        return 0.0
+    return 0.0
 
 
 def _fields(settings: AgentSettings, cluster: str, notification: Notification) -> dict[str, Any]:

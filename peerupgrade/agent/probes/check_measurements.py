@@ -40,32 +40,22 @@ def upgrade_checks(settings: AgentSettings) -> Iterator[tuple[Check, Measure]]:
             samples=table.samples,
             interval_s=table.interval_s,
         )
-        yield check, partial(_measure, table, settings)
+        yield check, partial(_measure, table, settings.health_timeout_s)
 
 
 def _wrong(table: CheckSettings, what: str, hint: str) -> ConfigError:
     return ConfigError(f"the check {table.name!r} has {what}", hint=hint)
 
 
-async def _measure(table: CheckSettings, settings: AgentSettings, node: str) -> float:
+async def _measure(table: CheckSettings, timeout_s: float, node: str) -> float:
     if table.query:
         return await _ask_prometheus(table.prometheus, table.query.replace(_NODE, node))
-    if table.url:
-        return await _success(table.url.replace(_NODE, node), settings.health_timeout_s)
-    return await _run(table, settings.health_timeout_s, node)
-
-
-async def _success(url: str, timeout_s: float) -> float:
-    """Return 1 if a request succeeds, else 0. So the mean of the samples is the success ratio."""
-    try:
-        await check_url(url, timeout_s=timeout_s)
-    except UnavailableError:
-        return 0.0
-    return 1.0
-
-
-async def _run(table: CheckSettings, timeout_s: float, node: str) -> float:
-
+    if table.url:  # the mean of these samples is the success ratio
+        try:
+            await check_url(table.url.replace(_NODE, node), timeout_s=timeout_s)
+        except UnavailableError:
+            return 0.0
+        return 1.0
     command = table.command.replace(_NODE, node)
     where = f"the check {table.name}"
     text = await ask_program(where, command, timeout_s=timeout_s, answer="a number")

@@ -6,14 +6,13 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from itertools import islice, takewhile
-from pathlib import Path
 from socket import socket
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 from urllib.parse import urlsplit
 
 import msgspec
 
+from peerupgrade.adapters.listening import tcp_listeners
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.command_line import command_label
 from peerupgrade.agent.config.settings import AgentSettings
@@ -33,7 +32,6 @@ Connect: TypeAlias = Callable[[tuple[Any, ...]], socket]
 
 _HEALTHY = range(200, 400)
 _PORTS = {"http": 80, "https": 443}
-_LISTENS = "0A"  # state of a socket in /proc/net/tcp
 _ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
 _ERROR_BYTES_MAX, _ERROR_CHARS_MAX = 1 << 16, 300
 
@@ -93,13 +91,8 @@ def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[
 
 def _listeners(port: int) -> set[str]:
     """Return the inodes of the sockets that listen on a port; empty except on Linux."""
-    inodes = set[str]()
-    for name in ("tcp", "tcp6"):
-        with suppress(OSError), Path("/proc/net", name).open() as table:
-            # Listening sockets come first, and a busy server has very many others.
-            rows = takewhile(lambda row: row[3] == _LISTENS, map(str.split, islice(table, 1, None)))
-            inodes |= {row[9] for row in rows if row[1].endswith(f":{port:04X}")}
-    return inodes
+    addresses = tcp_listeners("tcp") | tcp_listeners("tcp6")
+    return {inode for inode, address in addresses.items() if address.endswith(f":{port:04X}")}
 
 
 def running_version(settings: AgentSettings) -> Callable[[], Awaitable[str]] | None:

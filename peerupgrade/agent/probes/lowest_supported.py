@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
 
 from peerupgrade.agent.probes.health_probes import version_by
 from peerupgrade.core.admission import decide_admission
-from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.core.refusals import version_message
 from peerupgrade.errors import ConfigError
+from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
@@ -30,12 +28,7 @@ async def lowest_supported_by(command: str, version: str) -> str:
     )
 
 
-def with_support_check(
-    command: str,
-    prepare: RunStep | None,
-    scheme: Callable[[], Scheme],
-    record: Callable[[], ClusterRecord | None],
-) -> RunStep:
+def with_support_check(command: str, prepare: RunStep | None, node: Node) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it fails for a release that could not join.
 
     A release cannot join if it no longer supports the cluster's acting version, or the oldest
@@ -51,15 +44,14 @@ def with_support_check(
         note = None if prepare is None else await call_step(prepare, context)
         try:
             text = await lowest_supported_by(command, context.version)
-            version, lowest = scheme().parse_supported(context.version, text)
+            version, lowest = node.scheme.parse_supported(context.version, text)
         except ConfigError as error:  # it may know only the installed release
             log.warning("it is unknown which versions %s supports: %s", context.version, error)
             return note
-        rule = decide_admission(record(), version, lowest, is_member=True).rule
+        record = internals_of(node).membership.record
+        rule = decide_admission(record, version, lowest, is_member=True).rule
         if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):
-            message, way = version_message(
-                rule, record(), f"a node with {version}", version, lowest
-            )
+            message, way = version_message(rule, record, f"a node with {version}", version, lowest)
             raise ConfigError(message, hint=way.words)
         return note
 

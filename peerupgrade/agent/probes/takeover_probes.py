@@ -19,6 +19,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
 
 from peerupgrade.adapters.listening import ListeningSockets, is_path, temporary_path
@@ -54,22 +55,17 @@ def _command_for_new_release(settings: AgentSettings) -> str:
     return "" if command == settings.health_command else command
 
 
+@dataclass(slots=True)
 class TakeoverProbes:
     """Probes a new release that runs beside the serving one and has no clients yet.
 
     `why_unused` explains why the release might not be accepting connections at an address.
     """
 
-    def __init__(
-        self,
-        settings: AgentSettings,
-        sockets: ListeningSockets,
-        why_unused: Callable[[str], Awaitable[str]],
-    ) -> None:
-        self._settings = settings
-        self._sockets = sockets
-        self._why_unused = why_unused
-        self._failure = "it has just been started"
+    _settings: AgentSettings
+    _sockets: ListeningSockets
+    _why_unused: Callable[[str], Awaitable[str]]
+    _failure: str = "it has just been started"
 
     async def until_passed(self, report_wait: Callable[[str], None]) -> None:
         """Wait up to `step_timeout_s` until the release is healthy, or raise `UnavailableError`.

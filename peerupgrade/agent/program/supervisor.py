@@ -31,6 +31,7 @@ import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from peerupgrade.adapters.clock import BoottimeClock
@@ -258,8 +259,8 @@ class Supervisor:
             )
         extended = dict(steps)
         if "install" in steps:
-            extended["install"] = (self._with_install(steps["install"][0]), steps["install"][1])
-        verify = self._with_verify(steps.get("verify", (_verify_nothing, None))[0])
+            extended["install"] = (partial(self._install, steps["install"][0]), steps["install"][1])
+        verify = partial(self._verify, steps["verify"][0] if "verify" in steps else None)
         extended["restart"] = (self._restart, lambda _context: False)
         extended["verify"] = (self._limited("verify", verify), None)
         return extended
@@ -268,25 +269,21 @@ class Supervisor:
         """Wrap a step of an upgrade, so that it fails after `step_timeout_s`."""
         return with_timeout(run, f"{step} of the program", self._settings.step_timeout_s)
 
-    def _with_install(self, install: RunStep) -> RunStep:
-        async def run(context: TurnContext) -> str | None:
-            self._in_turn = False
-            if not self._goes_on():
-                await self._until_gone()
-            return await call_step(install, context)
+    async def _install(self, install: RunStep, context: TurnContext) -> str | None:
+        """Run the install step once the program has ended, unless it serves until a takeover."""
+        self._in_turn = False
+        if not self._goes_on():
+            await self._until_gone()
+        return await call_step(install, context)
 
-        return run
-
-    def _with_verify(self, verify: RunStep) -> RunStep:
-        async def run(context: TurnContext) -> str | None:
-            # If an earlier agent restarted the program, it ended with that agent.
-            await self._start_in_turn()
-            crashes = self._crashes
-            note = await call_step(verify, context)
-            self._check_crashes(crashes)
-            return note
-
-        return run
+    async def _verify(self, verify: RunStep | None, context: TurnContext) -> str | None:
+        """Run the verify step, and fail if the program exits meanwhile."""
+        # If an earlier agent restarted the program, it ended with that agent.
+        await self._start_in_turn()
+        crashes = self._crashes
+        note = None if verify is None else await call_step(verify, context)
+        self._check_crashes(crashes)
+        return note
 
     async def _restart(self, context: TurnContext) -> str | None:
         old = self._run
@@ -436,27 +433,20 @@ class Supervisor:
             return
         self._is_starting = True
         try:
-            run = await self._start_installed()
-            if run is not None:
+            versions = await self._read()
+            self._node.installed_changed(*versions)
+            if self._may_run():
+                self._versions = versions
+                try:
+                    run = await self._starter.start(versions, self._variables())
+                except BaseException:
+                    self._versions = None
+                    raise
+                write_left_running(self._record, run.process.pid, self._starter.command, versions)
                 await self._watch(run)
         finally:
             self._is_starting = False
             self._check()
-
-    async def _start_installed(self) -> ProgramRun | None:
-        """Start the installed release of the program; return None if it may not run now."""
-        versions = await self._read()
-        self._node.installed_changed(*versions)
-        if not self._may_run():
-            return None
-        self._versions = versions
-        try:
-            run = await self._starter.start(versions, self._variables())
-        except BaseException:
-            self._versions = None
-            raise
-        write_left_running(self._record, run.process.pid, self._starter.command, versions)
-        return run
 
     def _variables(self) -> Mapping[str, str]:
         """Return the program's extra environment variables, and write its acting version file."""
@@ -536,7 +526,3 @@ class Supervisor:
         self._crashes += 1
         self._node.program_changed(ProgramState.EXITED, self._last_crash)
         self._waiters.notify()
-
-
-def _verify_nothing(_context: TurnContext) -> None:
-    """Do nothing; this is the verify step of an upgrade if the settings define no other."""

@@ -8,6 +8,7 @@ A factory raises `ConfigError` for options that it cannot use.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from importlib.metadata import EntryPoint, entry_points
 from typing import Any, TypeAlias
 
@@ -82,7 +83,7 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
     """
     merged: TurnSteps = {}
     if preparing := [name for name, steps in loaded.items() if _has(steps, PREPARE)]:
-        run = _prepare_all([loaded[name].prepare for name in preparing])
+        run: RunStep = partial(_prepare_all, [loaded[name].prepare for name in preparing])
         where = f"{PREPARE} of steps {' and '.join(map(repr, preparing))}"
         merged[PREPARE] = (with_timeout(run, where, timeout_s), None)
     if PREPARE in commands:
@@ -98,14 +99,9 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
     return merged
 
 
-def _prepare_all(steps: Sequence[RunStep]) -> RunStep:
-    """Combine prepare steps into one that runs them in order, and joins their messages."""
-
-    async def run(context: TurnContext) -> str:
-        notes = [await call_step(step, context) for step in steps]
-        return "; ".join(filter(None, notes))
-
-    return run
+async def _prepare_all(steps: Sequence[RunStep], context: TurnContext) -> str:
+    notes = [await call_step(step, context) for step in steps]
+    return "; ".join(filter(None, notes))
 
 
 def version_reader(loaded: Loaded) -> ReadVersion | None:

@@ -196,11 +196,7 @@ class Kubernetes:
             pod = await self._pod(context)
             assert pod.spec is not None
             statuses = _containers(pod)
-            pulls = (
-                pulls + 1
-                if any(_waits_because(container) in _PULLS for container in statuses)
-                else 0
-            )
+            pulls = 0 if _PULLS.isdisjoint(map(_waits_because, statuses)) else pulls + 1
             for container in statuses:
                 self._check(container, may_pull=pulls < _PULL_POLLS_MAX)
             ready = {container.name for container in statuses if container.ready}

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
 from peerupgrade.agent.config.command_line import check_placeholders, command_label
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
-from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, SharedCheck, TurnContext
+from peerupgrade.runtime.program.turn_callbacks import IsStepDone, SharedCheck, TurnContext
 
 log = logging.getLogger("peerupgrade")
 
@@ -33,22 +34,18 @@ def step_commands(settings: AgentSettings) -> TurnSteps:
             where = command_label(setting, command)
             check_placeholders(where, command, "version", others=True)
     return {
-        step: (_run_step(settings, step), _is_done(settings, step))
+        step: (partial(_run_step, settings, f"{step}_command"), _is_done(settings, step))
         for step in STEPS
         if getattr(settings, f"{step}_command")
     }
 
 
-def _run_step(settings: AgentSettings, step: str) -> RunStep:
-    async def run(context: TurnContext) -> str:
-        setting = f"{step}_command"
-        ran = await _run(settings, setting, context)
-        for line in ran.output.splitlines():
-            log.info("%s: %s", setting, line)
-        ran.check(setting)
-        return ran.summary
-
-    return run
+async def _run_step(settings: AgentSettings, setting: str, context: TurnContext) -> str:
+    ran = await _run(settings, setting, context)
+    for line in ran.output.splitlines():
+        log.info("%s: %s", setting, line)
+    ran.check(setting)
+    return ran.summary
 
 
 def _is_done(settings: AgentSettings, step: str) -> IsStepDone | None:
