@@ -9,7 +9,7 @@ from typing import Annotated, TypeAlias
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.fleet.clusters import Fleet, FleetState, read_fleet, state_of
+from peerupgrade.cli.fleet.clusters import Fleet, FleetState, read_cluster, read_fleet
 from peerupgrade.cli.fleet.rolling import Order, roll_fleet
 from peerupgrade.cli.options.common import By, NotedReason, author
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
@@ -61,7 +61,7 @@ async def status(*, file: _File = _DEFAULT, output: Output = "table") -> int:
 
 
 async def _show(fleet: Fleet, output: Output) -> int:
-    states = tuple(await asyncio.gather(*map(state_of, fleet.clusters)))
+    states = tuple(state for state, _ in await asyncio.gather(*map(read_cluster, fleet.clusters)))
     if output == "json":
         print_value(FleetState(states))
     else:

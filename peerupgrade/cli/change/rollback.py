@@ -93,9 +93,11 @@ async def rollback(
         if code is not None:
             return code
     if not control.as_json:
-        _print(plan)
+        print_pairs(_lines(plan))
+        downgrade.print_obstacles(plan)
         if not plan.ok:
             return ExitCode.NOT_SETTLED
+        print()
     if not (scope.yes or is_confirmed("Roll back?", may_ask=not control.as_json)):
         print_message("nothing was changed")
         return ExitCode.OK
@@ -146,13 +148,6 @@ async def _default_of_older_node(client: Client, upgrade: Upgrade, version: str)
             hint="name one: peerupgrade rollback VERSION",
         )
     return default
-
-
-def _print(plan: DowngradePlan) -> None:
-    print_pairs(_lines(plan))
-    downgrade.print_obstacles(plan)
-    if plan.ok:
-        print()
 
 
 def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:

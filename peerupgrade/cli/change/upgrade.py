@@ -53,6 +53,7 @@ _Timeout = Annotated[
     DURATION,
     Parameter(help="Wait, but at most this long, for example 30m.", show_default=False),
 ]
+_ON_REPETITION = (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL)
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
 
 
@@ -173,16 +174,23 @@ class Control(Target):
         This lets a pipeline repeat a command, although the cluster refuses it by `rule`. The other
         arguments describe what it asked for. Return the exit code, or None if the refusal stands.
         """
-        if not self.waits:
+        if not self.waits or rule not in _ON_REPETITION:
             return None
-        repeated = await _goal_of_repeated(
-            client, rule, version, left_out, prepare_only=prepare_only
-        )
-        if repeated is None:
+        upgrade = await client.upgrade()
+        if upgrade.live is False:  # the refusal may concern a rollout that this report lacks
+            raise UnavailableError(upgrade.note, hint="repeat the command")
+        rollout = upgrade.rollout or upgrade.last_rollout
+        if isinstance(rollout, Rollout):
+            only_prepares = rollout.kind is RolloutKind.PREPARATION
+            if only_prepares != prepare_only or not is_doing_it(rollout, version, left_out):
+                return None
+        # The node has said that nothing is left to do, but that also holds for a newer release.
+        elif (
+            rollout is None or rollout.version != version or rollout.outcome != RolloutOutcome.DONE
+        ):
             return None
-        goal, upgrade = repeated
         message = f"the rollout to {version} is {'running' if upgrade.rollout else 'done'} already"
-        return await self.finish(client, upgrade, message, goal)
+        return await self.finish(client, upgrade, message, Goal(rollout.id))
 
     async def finish_each(
         self,
@@ -507,29 +515,6 @@ async def _wait_for(
     elif not target.as_json:
         print_message(rollout_progress.with_failed_nodes(verdict.failure, upgrade))
     return ExitCode.NOT_SETTLED if verdict.failure else ExitCode.OK
-
-
-async def _goal_of_repeated(
-    client: Client, rule: str, version: str, left_out: Collection[str], *, prepare_only: bool
-) -> tuple[Goal, Upgrade] | None:
-    """Find the running or finished rollout that a refused `upgrade start` asked for again.
-
-    Return the goal for `--wait` and the state of the upgrade, or None if the command asked for
-    another rollout, or was refused for another reason. The arguments are those of `attach`.
-    """
-    if rule not in (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL):
-        return None
-    upgrade = await client.upgrade()
-    if upgrade.live is False:  # the refusal may concern a rollout that this report lacks
-        raise UnavailableError(upgrade.note, hint="repeat the command")
-    running, last = upgrade.rollout, upgrade.last_rollout
-    if running is not None:
-        only_prepares = running.kind is RolloutKind.PREPARATION
-        is_same = only_prepares == prepare_only and is_doing_it(running, version, left_out)
-        return (Goal(running.id), upgrade) if is_same else None
-    # The node has said that nothing is left to do, but that also holds for a newer release.
-    is_done = last is not None and (last.version, last.outcome) == (version, RolloutOutcome.DONE)
-    return (Goal(last.id), upgrade) if last is not None and is_done else None
 
 
 # --- output ---------------------------------------------------------------------------------------

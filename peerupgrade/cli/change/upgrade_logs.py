@@ -12,7 +12,7 @@ from cyclopts.validators import Number
 from peerupgrade.adapters.addresses import addresses_of, is_local, loopback_id
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find_reachable
-from peerupgrade.api.structs.status import Output, OutputLine
+from peerupgrade.api.structs.status import Output
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, NodeName, Target, choose, next_poll, node_at
@@ -123,9 +123,6 @@ def _remote_hint(name: str) -> str:
 def _print(output: Output, *, as_json: bool) -> int:
     """Print a node's output lines; return the id of the last line, or 0 if there is none."""
     for line in output.lines:
-        print(msgspec.json.encode(line).decode() if as_json else _text(line), flush=True)
+        text = f"{plain(line.at)} {plain(line.source)}: {plain(line.text)}"
+        print(msgspec.json.encode(line).decode() if as_json else text, flush=True)
     return output.lines[-1].id if output.lines else 0
-
-
-def _text(line: OutputLine) -> str:
-    return f"{plain(line.at)} {plain(line.source)}: {plain(line.text)}"

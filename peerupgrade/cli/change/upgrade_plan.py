@@ -240,10 +240,7 @@ def _notes(node: PlannedNode) -> Iterator[str]:
 
 
 def _print_conversions(collections: Sequence[PlannedConversion]) -> None:
-    rehearsed = [
-        collection.rehearsal for collection in collections if collection.rehearsal is not None
-    ]
-    if rehearsed:
+    if rehearsed := [one.rehearsal for one in collections if one.rehearsal is not None]:
         _print_rehearsals(rehearsed)
     others = [collection for collection in collections if collection.rehearsal is None]
     if others:
@@ -321,8 +318,5 @@ def _sizes(rehearsal: CollectionRehearsal) -> str:
     """Return a record's average bytes around a trial conversion, as "90 -> 120"; "-" if unknown."""
     if not rehearsal.converted or rehearsal.before_bytes is None or rehearsal.after_bytes is None:
         return "-"
-    before, after = (
-        rehearsal.before_bytes / rehearsal.converted,
-        rehearsal.after_bytes / rehearsal.converted,
-    )
-    return f"{before:.0f} -> {after:.0f}"
+    sizes = rehearsal.before_bytes, rehearsal.after_bytes
+    return " -> ".join(f"{size / rehearsal.converted:.0f}" for size in sizes)

@@ -37,11 +37,8 @@ async def timeline(*, picture: PictureFile = None, target: Target = DEFAULT) -> 
     client = connect(target)
     await save_picture(picture, client.upgrade_picture)
     response = await client.upgrade_timeline()
-    if not target.printed_json(client):
-        _show(response)
-
-
-def _show(response: Timeline) -> None:
+    if target.printed_json(client):
+        return
     if not response.title:
         print("there was no rollout")
         return

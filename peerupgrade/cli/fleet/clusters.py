@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any, TypeVar
 
@@ -18,7 +19,7 @@ from peerupgrade.base.reading.texts import read_value, variable
 from peerupgrade.base.reading.toml_file import read_toml
 from peerupgrade.core.model.rollout_options import portable_options
 from peerupgrade.core.reasons.member_reasons import contraction_stuck
-from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, UnavailableError
+from peerupgrade.errors import ConfigError, NotFoundError, UnavailableError
 
 _T = TypeVar("_T")
 
@@ -53,14 +54,11 @@ class FleetCluster(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     async def ask(self, question: Callable[[Client], Awaitable[_T]]) -> _T:
         """Put `question` to each listed node until one answers, or raise `PeerUpgradeError`."""
-        failure: PeerUpgradeError | None = None
-        for client in self.clients():
-            try:
+        *others, last = self.clients()
+        for client in others:
+            with suppress(UnavailableError, NotFoundError):
                 return await question(client)
-            except (UnavailableError, NotFoundError) as error:
-                failure = error
-        assert failure is not None
-        raise failure
+        return await question(last)
 
 
 class Fleet(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -115,12 +113,6 @@ class FleetState(Struct, frozen=True):
     """The JSON output of `fleet start` and `fleet status`, in the order of the fleet file."""
 
     clusters: tuple[ClusterState, ...]
-
-
-async def state_of(cluster: FleetCluster) -> ClusterState:
-    """Ask a cluster of a fleet for its state, which is "unreachable" if it does not answer."""
-    state, _ = await read_cluster(cluster)
-    return state
 
 
 async def read_cluster(cluster: FleetCluster) -> tuple[ClusterState, Upgrade]:

@@ -149,11 +149,7 @@ async def history(
                 moment(entry.at),
                 entry.revision,
                 descriptions.author_text(entry.by),
-                plain(
-                    change_text(
-                        entry.kind, entry.before, entry.after, with_shown_steps(entry.inputs)
-                    )
-                ),
+                change_text(entry.kind, entry.before, entry.after, with_shown_steps(entry.inputs)),
             )
             for entry in entries
         ),

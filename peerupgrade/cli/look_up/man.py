@@ -14,7 +14,7 @@ from typing import Any
 
 from cyclopts import App
 from cyclopts.help import HelpEntry, HelpPanel
-from rich.console import Console, ConsoleOptions
+from rich.console import Console
 
 from peerupgrade.cli import EXIT_CODES, _app
 from peerupgrade.cli.commands import GROUPS, Command
@@ -45,7 +45,7 @@ def man() -> int:
 
 def page() -> str:
     """Return the manual page of peerupgrade, in the format of man(7)."""
-    panels = _Panels(_app())
+    app = _app()
     lines = [
         f'.TH PEERUPGRADE 1 "" "peerupgrade {version("peerupgrade")}" "User Commands"',
         ".SH NAME",
@@ -58,7 +58,7 @@ def page() -> str:
     for title, commands in GROUPS.items():
         lines.append(f".SH {title.upper()} COMMANDS")
         for listed in commands:
-            by_title = panels.of(listed)
+            by_title = _panels(app, listed)
             shared = {name: by_title[name] for name in _SHARED if name in by_title} | shared
             own = [panel for name, panel in by_title.items() if name not in _SHARED]
             lines += _command(listed, own)
@@ -72,22 +72,12 @@ def page() -> str:
     return "\n".join(lines)
 
 
-class _Panels:
-    """Collects the groups of options that `--help` shows; cyclopts calls it as its formatter."""
-
-    def __init__(self, app: App) -> None:
-        self._app = app
-        self._found: dict[str, HelpPanel] = {}
-        app.help_formatter = self  # type: ignore[assignment]
-
-    def __call__(self, _console: Console, _options: ConsoleOptions, panel: HelpPanel) -> None:
-        self._found[_plain(panel.title)] = panel
-
-    def of(self, command: Command) -> dict[str, HelpPanel]:
-        """Return the groups of options in a command's `--help`, by title."""
-        self._found = {}
-        self._app.help_print(command.words.split(), console=Console(file=io.StringIO()))
-        return self._found
+def _panels(app: App, command: Command) -> dict[str, HelpPanel]:
+    """Return the panels of a command's help by their titles, instead of printing them."""
+    panels: list[HelpPanel] = []
+    app.help_formatter = lambda console, options, panel: panels.append(panel)
+    app.help_print(command.words.split(), console=Console(file=io.StringIO()))
+    return {_plain(panel.title): panel for panel in panels}
 
 
 def _command(command: Command, panels: Iterable[HelpPanel]) -> Iterator[str]:

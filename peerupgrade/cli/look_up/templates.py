@@ -65,8 +65,9 @@ def template(
         for file in (files("peerupgrade") / "guide" / "templates").iterdir()
         if file.is_file()
     }
+    names = sorted({*templates, _CHART})
     if not name:
-        print("\n".join(sorted({*templates, _CHART})))
+        print("\n".join(names))
     elif name == _CHART:
         if sys.stdout.isatty():
             raise ConfigError(
@@ -77,10 +78,7 @@ def template(
     elif name in templates:
         print(templates[name].read_text("utf-8"), end="")
     else:
-        raise NotFoundError(
-            f"there is no template {name!r}",
-            hint=f"available: {', '.join(sorted({*templates, _CHART}))}",
-        )
+        raise NotFoundError(f"there is no template {name!r}", hint=f"available: {', '.join(names)}")
 
 
 def _pack_chart() -> bytes:

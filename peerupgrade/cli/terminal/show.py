@@ -136,13 +136,12 @@ def print_staleness(response: Freshness) -> None:
         print_message(f"as of {moment(response.as_of)}, not live: {response.note}")
 
 
-def _print(*renderables: object) -> None:
+def _print(renderable: object) -> None:
     from rich.console import Console
 
     console = Console(highlight=False, markup=False)
     with console.capture() as captured:
-        for renderable in renderables:
-            console.print(renderable)
+        console.print(renderable)
     # The library pads lines with spaces.
     for line in captured.get().splitlines():
         print(line.rstrip())

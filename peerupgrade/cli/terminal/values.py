@@ -28,12 +28,11 @@ def span(seconds: float | None) -> str:
     if seconds < 10:
         return f"{max(seconds, 0):.1f}s"
     rest = round(seconds)
-    counts = []
+    counts: list[tuple[int, str]] = []
     for unit, length_s in _UNITS:
         count, rest = divmod(rest, length_s)
-        counts.append((count, unit))
-    while counts[0][0] == 0:
-        counts.pop(0)
+        if count or counts:
+            counts.append((count, unit))
     return " ".join(f"{count}{unit}" for count, unit in counts[:2] if count)
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Annotated, Self
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
@@ -52,16 +53,24 @@ def explore(
         peerupgrade explore --world "in place"
         peerupgrade explore
     """
-    from peerupgrade.lab.sim.explorer.search import WORLDS, explore_all
+    from peerupgrade.lab.sim.explorer.search import WORLDS, explore_all, story
 
     unknown = [name for name in world or () if name not in WORLDS]
     if unknown:
         known = ", ".join(f'"{name}"' for name in WORLDS)
         raise ConfigError(f"there is no small cluster {unknown[0]!r}", hint=f"available: {known}")
     names = world or list(WORLDS)
-    with interruptions() as check, _Progress(names, check) as progress:
-        searched = explore_all(names, sample, processes or os.cpu_count() or 1, progress.show)
-        results = dict(_with_violations(searched, json=json))
+    with interruptions() as check, _progress(names, check) as show:
+        searched = explore_all(names, sample, processes or os.cpu_count() or 1, show)
+        results = {}
+        for name, result in searched:
+            results[name] = result
+            if result.problem:
+                print_message(f"{name}: {result.problem}")
+                out = sys.stderr if json else sys.stdout  # so that stdout has only the JSON
+                print("\n".join([*story(result.config, result.path), result.problem]), file=out)
+            else:
+                print_message(f"{name}: nothing found in {result.states:,} states")
     if json:
         print_value({name: _output(result) for name, result in results.items()})
     else:
@@ -70,61 +79,30 @@ def explore(
     return ExitCode.FAILURE if failed else ExitCode.OK
 
 
-class _Progress:
-    """Shows the progress of `peerupgrade explore` on a terminal, one line per small cluster."""
+@contextmanager
+def _progress(names: Sequence[str], check: Callable[[], None]) -> Iterator[Callable[..., None]]:
+    """Show a line of progress for each small cluster, and yield the function that updates one."""
+    from rich.console import Console
+    from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
-    def __init__(self, names: Sequence[str], check: Callable[[], None]) -> None:
-        from rich.console import Console
-        from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
+    console = Console(stderr=True)
+    bar = Progress(
+        SpinnerColumn(),
+        TextColumn("{task.description}"),
+        TextColumn("{task.fields[states]:>9,} states, {task.fields[ahead]:,} ahead"),
+        TimeElapsedColumn(),
+        console=console,
+        disable=not console.is_terminal,
+    )
+    tasks = [bar.add_task(name, total=1, states=0, ahead=0) for name in names]
 
-        self._check = check
-        console = Console(stderr=True)
-        self._bar = Progress(
-            SpinnerColumn(),
-            TextColumn("{task.description}"),
-            TextColumn("{task.fields[states]:>9,} states, {task.fields[ahead]:,} ahead"),
-            TimeElapsedColumn(),
-            console=console,
-            disable=not console.is_terminal,
-        )
-        self._tasks = [self._bar.add_task(name, total=1, states=0, ahead=0) for name in names]
-
-    def __enter__(self) -> Self:
-        self._bar.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._bar.stop()
-
-    def show(self, index: int, states: int, ahead: int) -> None:
-        """Update the progress line of the small cluster number `index` that is being explored.
-
-        `states` have been visited, and `ahead` are still queued. If the user has interrupted the
-        command, this raises an exception, which ends the search.
-        """
-        self._check()
+    def show(index: int, states: int, ahead: int) -> None:
+        check()  # raises an exception that ends the search, if the user has interrupted it
         done = int(states > 0 and ahead == 0)
-        self._bar.update(self._tasks[index], states=states, ahead=ahead, completed=done)
+        bar.update(tasks[index], states=states, ahead=ahead, completed=done)
 
-
-def _with_violations(
-    searched: Iterable[tuple[str, Result]], *, json: bool
-) -> Iterable[tuple[str, Result]]:
-    """Yield each explored cluster's name and result, and print the outcome as it arrives.
-
-    If an invariant was broken, the events that led there are printed too. With `json`, they go to
-    stderr, so that stdout has only the JSON output.
-    """
-    from peerupgrade.lab.sim.explorer.search import story
-
-    for name, result in searched:
-        if result.problem:
-            print_message(f"{name}: {result.problem}")
-            out = sys.stderr if json else sys.stdout
-            print("\n".join([*story(result.config, result.path), result.problem]), file=out)
-        else:
-            print_message(f"{name}: nothing found in {result.states:,} states")
-        yield name, result
+    with bar:
+        yield show
 
 
 def _print(results: dict[str, Result]) -> None:

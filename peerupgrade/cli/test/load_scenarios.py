@@ -132,13 +132,7 @@ def _print(results: ScenarioResults, verdicts: Sequence[str], *, as_json: bool) 
 
 def _print_sentences(sentences: Iterable[str]) -> None:
     width = min(100, shutil.get_terminal_size((100, 0)).columns)
+    wrapper = textwrap.TextWrapper(width, subsequent_indent="  ", break_on_hyphens=False)
     print()
     for text in sentences:
-        print(
-            textwrap.fill(
-                escape_control_characters(text),
-                width,
-                subsequent_indent="  ",
-                break_on_hyphens=False,
-            )
-        )
+        print(wrapper.fill(escape_control_characters(text)))
