@@ -101,15 +101,12 @@ class NodeJobs:
         own = vars(settings)
         for name in ("functions", "cron_jobs"):
             setattr(settings, name, self.guarded(own.get(name) or ()))
-        for name, hook, is_first in (
-            ("on_startup", self._start, True),
-            ("on_job_start", self._wait, True),
-            ("after_job_end", self._end, True),
-            ("on_shutdown", self._stop, False),
-        ):
-            hooks = [hook, own.get(name)] if is_first else [own.get(name), hook]
-            if name == "on_startup":
-                hooks.append(self._report_startup)
+        for name, hooks in {
+            "on_startup": [self._start, own.get("on_startup"), self._report_startup],
+            "on_job_start": [self._wait, own.get("on_job_start")],
+            "after_job_end": [self._end, own.get("after_job_end")],
+            "on_shutdown": [own.get("on_shutdown"), self._stop],
+        }.items():
             setattr(settings, name, _one_after_the_other(hooks))
         return settings
 
