@@ -44,13 +44,9 @@ def hold(record: ClusterRecord) -> Blocker:
 @reason("Wait, or `peerupgrade freeze remove`.", Trait.EXPECTED)
 def frozen(freeze: Freeze) -> Blocker:
     """Upgrades are frozen."""
-    return Blocker(
-        frozen.code,
-        "",
-        freeze.begins_at_ms,
-        f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}",
-        (wait("wait until it ends"), run(Act.UNFREEZE, f"'{freeze.period}'")),
-    )
+    evidence = f"{freeze.by} has frozen all upgrades in {freeze.period}: {freeze.reason}"
+    ways = (wait("wait until it ends"), run(Act.UNFREEZE, f"'{freeze.period}'"))
+    return Blocker(frozen.code, "", freeze.begins_at_ms, evidence, ways)
 
 
 @reason("Wait, or `peerupgrade bake end`.", Trait.IN_PROGRESS)
@@ -146,13 +142,9 @@ def no_record() -> Blocker:
 @reason("Start them.", Trait.EXPECTED)
 def forming(record: ClusterRecord, present: int) -> Blocker:
     """A new cluster waits for its first nodes."""
-    return Blocker(
-        forming.code,
-        "",
-        record.created_at_ms,
-        f"{present} of {record.bootstrap_expect} nodes have joined",
-        (start(words=f"start {record.bootstrap_expect - present} more"),),
-    )
+    evidence = f"{present} of {record.bootstrap_expect} nodes have joined"
+    ways = (start(words=f"start {record.bootstrap_expect - present} more"),)
+    return Blocker(forming.code, "", record.created_at_ms, evidence, ways)
 
 
 def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
@@ -161,13 +153,9 @@ def empty_store(record: ClusterRecord, wait_s: int) -> Blocker:
     The store may have lost an existing cluster, whose nodes get another `wait_s` seconds to restore
     it.
     """
-    return Blocker(
-        forming.code,
-        "",
-        record.created_at_ms,
-        "the store was empty; a node of an earlier cluster may still report its state",
-        (wait(f"wait {wait_s} s"),),
-    )
+    evidence = "the store was empty; a node of an earlier cluster may still report its state"
+    ways = (wait(f"wait {wait_s} s"),)
+    return Blocker(forming.code, "", record.created_at_ms, evidence, ways)
 
 
 @reason("Wait for the quarantine to end.", Trait.EXPECTED)
@@ -176,13 +164,9 @@ def store_unverified(snapshot: Snapshot, wait_s: int) -> Blocker:
 
     The members get another `wait_s` seconds to compare it with the state on their disks.
     """
-    return Blocker(
-        store_unverified.code,
-        "",
-        snapshot.unverified_since_ms,
-        "the store restarted, failed over or was wiped, and may have lost writes",
-        (wait(f"wait {wait_s} s: the members compare it with their persisted state"),),
-    )
+    evidence = "the store restarted, failed over or was wiped, and may have lost writes"
+    ways = (wait(f"wait {wait_s} s: the members compare it with their persisted state"),)
+    return Blocker(store_unverified.code, "", snapshot.unverified_since_ms, evidence, ways)
 
 
 def refusal_text(kind: str, rule: str) -> str:
@@ -193,13 +177,9 @@ def refusal_text(kind: str, rule: str) -> str:
 @reason("Remove what the rule names, and report this bug.", Trait.PASSING)
 def commit_refused(refused: RefusedCommit) -> Blocker:
     """The store refuses what the master has decided."""
-    return Blocker(
-        commit_refused.code,
-        "",
-        refused.since_ms,
-        refusal_text(refused.kind, refused.rule),
-        (
-            fix("remove what the rule names, and report this bug"),
-            run(Act.RESIGN).to("let another node decide"),
-        ),
+    evidence = refusal_text(refused.kind, refused.rule)
+    ways = (
+        fix("remove what the rule names, and report this bug"),
+        run(Act.RESIGN).to("let another node decide"),
     )
+    return Blocker(commit_refused.code, "", refused.since_ms, evidence, ways)

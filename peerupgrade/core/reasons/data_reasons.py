@@ -85,13 +85,9 @@ def being_moved(change: Repartition, unmoved: Mapping[str, int] | None) -> Block
     left = (
         "an old partition does not answer" if unmoved is None else f"{sum(unmoved.values())} left"
     )
-    return Blocker(
-        being_moved.code,
-        "",
-        change.at_ms,
-        f"records are moved from {change.before} to {change.to} partitions: {left}",
-        (wait("wait: the master moves them"),),
-    )
+    evidence = f"records are moved from {change.before} to {change.to} partitions: {left}"
+    ways = (wait("wait: the master moves them"),)
+    return Blocker(being_moved.code, "", change.at_ms, evidence, ways)
 
 
 @reason("Install an older release there first.")
@@ -110,13 +106,9 @@ def too_old(name: str, lowest: Version, found: Version) -> Blocker:
 @reason("Install the newer release there.", code="data_too_new")
 def too_new(name: str, installed: Version, found: Version) -> Blocker:
     """A new cluster has found shared data that is too new for a member."""
-    return Blocker(
-        too_new.code,
-        name,
-        0,
-        f"{name} has {installed}, and there is shared data in the format of {found}",
-        (install(found, name, words=f"install {found} or newer there"),),
-    )
+    evidence = f"{name} has {installed}, and there is shared data in the format of {found}"
+    ways = (install(found, name, words=f"install {found} or newer there"),)
+    return Blocker(too_new.code, name, 0, evidence, ways)
 
 
 def records_left(collection: CollectionProgress, record: ClusterRecord) -> Blocker:

@@ -101,16 +101,12 @@ def too_new(record: FormedRecord, member: Member) -> Blocker:
 @reason("Upgrade that member.", Trait.MEMBER)
 def lowest_supported(member: Member, target: Version) -> Blocker:
     """A member does not support the version that the cluster would rise to."""
-    return Blocker(
-        lowest_supported.code,
-        member.id,
-        member.changed_at_ms,
-        f"{member.id} supports {member.lowest} and newer, the next version is {target}",
-        (
-            install(member.lowest, words=f"install {member.lowest} or newer on every node"),
-            install(target, member.id),
-        ),
+    evidence = f"{member.id} supports {member.lowest} and newer, the next version is {target}"
+    ways = (
+        install(member.lowest, words=f"install {member.lowest} or newer on every node"),
+        install(target, member.id),
     )
+    return Blocker(lowest_supported.code, member.id, member.changed_at_ms, evidence, ways)
 
 
 @reason("Start it again.", Trait.MEMBER | Trait.PASSING)
@@ -216,18 +212,14 @@ def not_confirmed(record: ClusterRecord, member: Member) -> Blocker:
 def still_running(record: ClusterRecord, member: Member, since_ms: int) -> Blocker:
     """An operation that began at the previous version has not ended (R15)."""
     operation = member.obstacle_detail
-    return Blocker(
-        still_running.code,
-        member.id,
-        since_ms,
-        f"{operation}, holds back the switch to {record.acting}",
-        (
-            wait("wait for its end"),
-            fix(
-                "name the path of such requests in `unguarded`, and guard each of their messages"
-            ).only(If.LASTS),
+    evidence = f"{operation}, holds back the switch to {record.acting}"
+    ways = (
+        wait("wait for its end"),
+        fix("name the path of such requests in `unguarded`, and guard each of their messages").only(
+            If.LASTS
         ),
     )
+    return Blocker(still_running.code, member.id, since_ms, evidence, ways)
 
 
 @reason("Upgrade the remaining nodes, or undo the revision.", Trait.MEMBER)
@@ -254,16 +246,12 @@ def contraction_due(member: Member) -> Blocker:
 @reason("Wait, or look at the application's log.", Trait.MEMBER)
 def still_starting(member: Member) -> Blocker:
     """The `before` hooks have run for an application that is still in its startup (R68)."""
-    return Blocker(
-        still_starting.code,
-        member.id,
-        member.joined_at_ms,
-        f"the application of {member.id} has not finished its startup",
-        (
-            wait(),
-            look("look at its log. If it waits for the new version, let it call node.wait_settled"),
-        ),
+    evidence = f"the application of {member.id} has not finished its startup"
+    ways = (
+        wait(),
+        look("look at its log. If it waits for the new version, let it call node.wait_settled"),
     )
+    return Blocker(still_starting.code, member.id, member.joined_at_ms, evidence, ways)
 
 
 @reason("Fix what it names; it is tried again.")

@@ -23,13 +23,9 @@ def store_unreachable(name: str, failure: str, since_ms: int) -> Blocker:
 
     `name` is the node that gets no answer, and `failure` is its last error, if any.
     """
-    return Blocker(
-        store_unreachable.code,
-        name,
-        since_ms,
-        f"the store does not answer {name}: {failure or 'no answer'}",
-        (fix("start the store, or fix the network to it; nodes keep operating meanwhile"),),
-    )
+    evidence = f"the store does not answer {name}: {failure or 'no answer'}"
+    ways = (fix("start the store, or fix the network to it; nodes keep operating meanwhile"),)
+    return Blocker(store_unreachable.code, name, since_ms, evidence, ways)
 
 
 def cut_off(member: Member) -> Blocker:
@@ -52,16 +48,12 @@ def no_master(name: str, heartbeat_age_s: float | None, since_ms: int) -> Blocke
     is how long ago the node `name` last heard from a master; None if it never has.
     """
     duration = f" for {heartbeat_age_s:.0f} s" if heartbeat_age_s else ""
-    return Blocker(
-        no_master.code,
-        "",
-        since_ms,
-        f"{name} has received no heartbeat of a master{duration}",
-        (
-            wait("wait a few seconds"),
-            look("peerupgrade doctor checks the lock servers").only(If.LASTS),
-        ),
+    evidence = f"{name} has received no heartbeat of a master{duration}"
+    ways = (
+        wait("wait a few seconds"),
+        look("peerupgrade doctor checks the lock servers").only(If.LASTS),
     )
+    return Blocker(no_master.code, "", since_ms, evidence, ways)
 
 
 def no_quorum(name: str, locks: Sequence[Failed], since_ms: int) -> Blocker:

@@ -225,14 +225,9 @@ def handover(master: str, since_ms: int, *, is_overdue: bool) -> Blocker:
         "check that another node runs, and can use the store and the lock servers:"
         " run peerupgrade doctor there"
     )
-    return Blocker(
-        handover.code,
-        master,
-        since_ms,
-        f"{master} is next, and waits until another node is master",
-        (fix(check) if is_overdue else wait(),),
-        is_overdue=is_overdue,
-    )
+    evidence = f"{master} is next, and waits until another node is master"
+    ways = (fix(check) if is_overdue else wait(),)
+    return Blocker(handover.code, master, since_ms, evidence, ways, is_overdue=is_overdue)
 
 
 @reason("Check its agent.", Trait.MEMBER | Trait.UNRESPONSIVE | Trait.PASSING)
@@ -597,13 +592,9 @@ def in_stage(rollout: Rollout, upgraded: int, until_ms: int, now_ms: int) -> Blo
 @reason("Wait, or `peerupgrade bake end`.", Trait.OF_ROLLOUT | Trait.IN_PROGRESS)
 def baking(rollout: Rollout, until_ms: int, now_ms: int) -> Blocker:
     """All nodes must run the new release for a while before the acting version rises."""
-    return Blocker(
-        baking.code,
-        "",
-        until_ms - rollout.strategy.bake_ms,
-        f"{_bake_text(rollout)}; until then they can be rolled back",
-        (_wait_until(until_ms, now_ms), run(Act.END_BAKE)),
-    )
+    evidence = f"{_bake_text(rollout)}; until then they can be rolled back"
+    ways = (_wait_until(until_ms, now_ms), run(Act.END_BAKE))
+    return Blocker(baking.code, "", until_ms - rollout.strategy.bake_ms, evidence, ways)
 
 
 @reason(
@@ -648,13 +639,9 @@ def _return_slot(name: str, option: str = "--unused") -> Way:
 
 def in_maintenance(slot: Slot) -> Blocker:
     """Return the blocker for a member whose turn waits until an operator returns its slot."""
-    return Blocker(
-        budget_spent.code,
-        slot.id,
-        slot.at_ms,
-        f"{slot.id} has a slot of {slot.by}, and gets its turn once that is returned",
-        (_return_slot(slot.id), _skip(slot.id)),
-    )
+    evidence = f"{slot.id} has a slot of {slot.by}, and gets its turn once that is returned"
+    ways = (_return_slot(slot.id), _skip(slot.id))
+    return Blocker(budget_spent.code, slot.id, slot.at_ms, evidence, ways)
 
 
 def slot_not_returned(slot: Slot, *, is_member: bool) -> Blocker:
