@@ -159,28 +159,22 @@ class Server(Protocol):
     @property
     def down(self) -> bool:
         """True while the store does not answer."""
-        ...
 
     @property
     def state(self) -> StoreState:
         """Contents of the store."""
-        ...
 
     def execute(self, request: Request) -> Reply:
         """Carry out one request to the store."""
-        ...
 
     def execute_lock(self, index: int, request: LockRequest) -> LockReply:
         """Acquire, extend or release the master's election lock on the server at `index`."""
-        ...
 
     def acknowledge(self, message: FloorAcknowledged) -> None:
         """Give a member's acknowledgement of a floor to the store and the master."""
-        ...
 
     def subscribe(self, receive: Receive, *, members: bool) -> Callable[[], None]:
         """Subscribe as `ports.Bus.listen` does, and return a function that unsubscribes."""
-        ...
 
 
 class MemoryStore:

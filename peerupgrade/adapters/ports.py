@@ -30,15 +30,12 @@ class Store(Protocol):
         Without one, the result is `Failed`, although the request may have been executed. Wrong
         settings, such as the password, raise `ConfigError`.
         """
-        ...
 
     def send_to_master(self, message: FloorAcknowledged) -> None:
         """Acknowledge a lifted floor to the master, without waiting. The message may be lost."""
-        ...
 
     async def history(self, count: int) -> list[dict[str, str]]:
         """Return the last `count` entries with ids, newest first, or raise `UnavailableError`."""
-        ...
 
     async def read_notes(self, book: str) -> dict[str, str]:
         """Return a named set of notes that nodes keep in the store, such as sent notifications.
@@ -51,19 +48,15 @@ class Store(Protocol):
         Raises:
             UnavailableError: The store does not answer.
         """
-        ...
 
     async def write_notes(self, book: str, changes: Mapping[str, str]) -> None:
         """Change notes, or raise `UnavailableError`. An empty text removes a note."""
-        ...
 
     async def refusal(self) -> Failed | None:
         """Return why the store refuses writes now; None if it accepts them."""
-        ...
 
     async def aclose(self) -> None:
         """Close the connections."""
-        ...
 
 
 class LockServer(Protocol):
@@ -73,11 +66,9 @@ class LockServer(Protocol):
 
     async def call(self, request: LockRequest) -> LockReply:
         """Send one request about the master's lock; the reply says whether it was `answered`."""
-        ...
 
     async def aclose(self) -> None:
         """Close the connection to the lock server."""
-        ...
 
 
 class Bus(Protocol):
@@ -86,12 +77,10 @@ class Bus(Protocol):
     @property
     def failure(self) -> Failed | None:
         """The reason why the node receives no broadcasts now, or None while it receives them."""
-        ...
 
     @property
     def failing_s(self) -> float:
         """The seconds for which the subscription has been broken, or 0 while it works."""
-        ...
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
         """Receive the cluster's broadcasts until cancelled, and reconnect when necessary.
@@ -102,7 +91,6 @@ class Bus(Protocol):
             members: Whether to follow the changes of members instead of those of the cluster's own
                 state, such as its versions.
         """
-        ...
 
 
 class SendFault(StrEnum):
@@ -138,30 +126,25 @@ class Transport(Protocol):
     @property
     def address(self) -> str:
         """`host:port` at which other nodes reach this one."""
-        ...
 
     @property
     def traffic(self) -> Traffic:
         """The counters of packets that were sent, received and dropped."""
-        ...
 
     async def start(self, receive: Callable[[Packet, str], None]) -> None:
         """Pass each packet to `receive`, with a `host:port` on which perhaps nothing listens.
 
         A second call only replaces `receive`.
         """
-        ...
 
     def send(self, to: str, packet: Packet) -> None:
         """Send a packet to an IP address and port, without waiting for that or for a lookup.
 
         A failure is counted instead of raised. Heartbeats that do not fit a datagram are left out.
         """
-        ...
 
     async def aclose(self) -> None:
         """Stop sending and receiving."""
-        ...
 
 
 class Disk(Protocol):
@@ -169,11 +152,9 @@ class Disk(Protocol):
 
     def load(self) -> PersistedState:
         """Return the last saved state or an empty one; raise `DataError` if it is unreadable."""
-        ...
 
     def save(self, state: PersistedState) -> None:
         """Save the state so that it survives a crash of the machine, or raise `OSError`."""
-        ...
 
 
 class Clock(Protocol):
@@ -181,4 +162,3 @@ class Clock(Protocol):
 
     def now_s(self) -> float:
         """Return the seconds since some fixed moment."""
-        ...
