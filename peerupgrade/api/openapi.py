@@ -31,7 +31,6 @@ def document() -> dict[str, Any]:
     structs = [kind for kind in kinds if isinstance(kind, type) and issubclass(kind, Struct)]
     schemas, components = schema_components([Error, *structs], ref_template=_REF)
     refs = dict(zip([Error, *structs], schemas, strict=True))
-    _require_all(components)
     _describe_fields(components)
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in ENDPOINTS:
@@ -95,17 +94,12 @@ def _responses(endpoint: Endpoint[Any, Any, Any], refs: dict[Any, Any]) -> dict[
     return {"200": success, "default": failure}
 
 
-def _require_all(components: dict[str, Any]) -> None:
-    """Mark all fields of responses as required in the OpenAPI schemas, as they are always sent."""
-    responses = {kind.__name__ for kind in _subclasses(Response)}
-    for name in responses & components.keys():
-        components[name]["required"] = list(components[name]["properties"])
-
-
 def _describe_fields(components: dict[str, Any]) -> None:
     """Copy the descriptions of fields from the docstrings of their classes."""
     for kind in _subclasses(Request) | _subclasses(Response):
         properties = components.get(kind.__name__, {}).get("properties", {})
+        if issubclass(kind, Response) and kind.__name__ in components:
+            components[kind.__name__]["required"] = list(properties)  # a node sends every field
         described = {
             name: text
             for base in reversed(kind.__mro__)

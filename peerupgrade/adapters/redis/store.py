@@ -272,10 +272,8 @@ class RedisStore:
 
     async def aclose(self) -> None:
         """Close the connections."""
-        await self.client.aclose()
-        await self._writer.aclose()
-        await self._reader.aclose()
-        await self._data.aclose()
+        for part in (self.client, self._writer, self._reader, self._data):
+            await part.aclose()
 
     async def _run(
         self, connection: StoreConnection, request: requests.Request

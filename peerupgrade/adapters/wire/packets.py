@@ -24,7 +24,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 from msgpack import Unpacker, UnpackException  # type: ignore[import-untyped]
 from msgspec import Meta, Raw, Struct
-from msgspec.structs import astuple
+from msgspec.structs import asdict, astuple
 
 from peerupgrade.adapters.wire.fields import record_from_fields, record_to_fields
 from peerupgrade.core.messages.packets import (
@@ -190,22 +190,10 @@ def _heartbeat_to_array(beat: Heartbeat) -> tuple[object, ...]:
 
 def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
     beat = _decode_beat(data)
-    return Heartbeat(
-        beat.id,
-        beat.incarnation,
-        beat.number,
-        beat.installed,
-        beat.lowest,
-        beat.address,
-        _CONDITIONS[beat.condition],
-        beat.operating,
-        _MEMBERSHIP_STATES[beat.membership],
-        beat.reported_by,
-        beat.zone,
-        beat.labels,
-        beat.is_closed,
-        beat.announced,
-    )
+    values = asdict(beat)
+    values["condition"] = _CONDITIONS[beat.condition]
+    values["membership"] = _MEMBERSHIP_STATES[beat.membership]
+    return Heartbeat(**values)
 
 
 _cached_heartbeat = lru_cache(maxsize=4096)(_heartbeat_from_bytes)

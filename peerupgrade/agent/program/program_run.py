@@ -180,9 +180,8 @@ class ProgramStarter:
     def adopt(self, found: RunningProgram) -> ProgramRun:
         """Take responsibility for a running program that an earlier agent has started."""
         self._sockets = ListeningSockets.inherited(found.sockets) if found.sockets else None
-        mark = next(
-            (candidate for candidate in self._marks if candidate.name == found.mark), self._marks[0]
-        )
+        first, beside = self._marks
+        mark = beside if beside.name == found.mark else first
         mark.add_group(found.pid)
         process, output = AdoptedProcess(found.pid), ProgramOutput.adopted(found.output_fd)
         where = self.where(found.versions[0])

@@ -5,6 +5,7 @@ They are generated from the declarations in `core.model.rollout_options`.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Annotated, Any, TypeAlias
 
@@ -67,10 +68,8 @@ def strategy_of(options: StrategyOptions) -> rollout_options.Strategy:
     """
     strategy = rollout_options.ONE_BY_ONE
     for name, value in _given(options).items():
-        try:
+        with suppress(ConfigError):
             strategy = replace(strategy, **rollout_options.parse_options({name: value}))
-        except ConfigError:
-            continue
     return strategy
 
 

@@ -149,7 +149,9 @@ class Converter:
     def _next_collection(self, now: float) -> list[Effect]:
         """Go on to convert the next collection; after the last one, check again later."""
         self._queue = self._queue[1:]
-        return self._request_share() if self._queue else [self._check_later(now)]
+        if self._queue:
+            return self._request_share()
+        return [self.timers.set(Timer.CONVERT, now + _CHECK_S)]
 
     def _convert(self, share: Share) -> list[Effect]:
         name, target = self._queue[0]
@@ -168,6 +170,3 @@ class Converter:
         self._calls += 1
         request = Convert(self._origin, name, target, at, then, done, count)
         return [CallStore(Requester.CONVERSION, request, self._calls)]
-
-    def _check_later(self, now: float) -> Effect:
-        return self.timers.set(Timer.CONVERT, now + _CHECK_S)

@@ -377,16 +377,10 @@ def _move(request: MoveDocuments, record: ClusterRecord) -> Dialogue[Reply]:
     layout, earlier = record.layouts
     pages, failure = yield from _read_pages(request, earlier)
     copied = yield from _copy_all(pages, layout)
-    removals = [
-        Question(
-            page.place,
-            Remove(
-                page.collection,
-                tuple(key for key, _ in page.found.documents if (page.collection, key) in copied),
-            ),
-        )
-        for page in pages
-    ]
+    removals = []
+    for page in pages:
+        keys = tuple(key for key, _ in page.found.documents if (page.collection, key) in copied)
+        removals.append(Question(page.place, Remove(page.collection, keys)))
     moved = {}
     for page, reply in zip(pages, (yield removals) if removals else [], strict=True):
         if isinstance(reply, Removed):

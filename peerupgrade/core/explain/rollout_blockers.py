@@ -7,6 +7,7 @@ the two always agree.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from itertools import filterfalse
 
 from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
@@ -97,7 +98,8 @@ def rollout_blockers(
         if pending:
             yield from _waiting(snapshot, record, rollout, now_ms)
         yield from _down(snapshot, record, liveness)
-        yield from _not_back(snapshot)
+        # A member that is drained has a reason of its own.
+        yield from map(reasons.not_back, filterfalse(is_drained, members_not_back(snapshot)))
         if rollout.phase.is_careful:
             ill = _unhealthy(snapshot, rollout, liveness)
             yield from (_with_outage(snapshot, one, now_ms, liveness) for one in ill)
@@ -258,13 +260,6 @@ def _down(snapshot: FormedSnapshot, record: ClusterRecord, liveness: Liveness) -
             yield reasons.member_down(member, "is down")
         elif member.id in liveness.unreachable:
             yield reasons.member_down(member, "is unreachable")
-
-
-def _not_back(snapshot: Snapshot) -> Iterator[Blocker]:
-    """Yield a blocker for each member that was rolled back, but is still down."""
-    for member in members_not_back(snapshot):
-        if not is_drained(member):  # that is a reason of its own
-            yield reasons.not_back(member)
 
 
 def _unhealthy(
