@@ -10,7 +10,7 @@ from cyclopts import Parameter
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.status import ClusterRecord
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import By, NotedReason, Reason, author
+from peerupgrade.cli.options.common import By, NotedReason, Reason, author, option
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.strategy import warn_of_zones
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
@@ -29,11 +29,7 @@ async def hold(
     for_: Annotated[
         timedelta | None,
         DURATION,
-        Parameter(
-            name="--for",
-            help="Duration, for example 2h or 1h30m.",
-            show_default="until released",
-        ),
+        option("Duration, for example 2h or 1h30m.", "until released", name="--for"),
     ] = None,
     by: By = None,
     target: Target = DEFAULT,

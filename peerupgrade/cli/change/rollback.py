@@ -15,7 +15,7 @@ from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
 from peerupgrade.cli.change import downgrade
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import author, flag
+from peerupgrade.cli.options.common import author, flag, option
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
 from peerupgrade.cli.options.target import connect
 from peerupgrade.cli.terminal.descriptions import strategy_text
@@ -39,8 +39,7 @@ _EVERY_NODE = RollbackScope()
 @command("rollback", responds="upgrade")
 async def rollback(
     version: Annotated[
-        str,
-        Parameter(help="Older version to install on every node.", show_default="the last good one"),
+        str, option("Older version to install on every node.", "the last good one")
     ] = "",
     /,
     *,

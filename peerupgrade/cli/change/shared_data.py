@@ -8,7 +8,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
+from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
 from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
 from peerupgrade.cli.terminal.show import print_message, print_pairs
@@ -16,7 +16,7 @@ from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 
 _Collection = Annotated[str, Parameter(help="Name of the collection.")]
-_Key = Annotated[str, Parameter(help="Key of one record.", show_default="all parked records")]
+_Key = Annotated[str, option("Key of one record.", "all parked records")]
 
 
 @command("data show", responds="cluster")

@@ -20,7 +20,7 @@ from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.cli.change.each_node import send_for
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag
+from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.strategy import (
     AS_IT_IS,
@@ -49,9 +49,7 @@ from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedErro
 
 _Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
 _Timeout = Annotated[
-    timedelta | None,
-    DURATION,
-    Parameter(help="Wait, but at most this long, for example 30m.", show_default=False),
+    timedelta | None, DURATION, option("Wait, but at most this long, for example 30m.")
 ]
 _ON_REPETITION = (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL)
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
@@ -62,17 +60,12 @@ _Now = Annotated[bool, flag("End the running step immediately instead of waiting
 class NodeScope:
     """The options `--skip` and `--where`, which choose the nodes of a rollout."""
 
-    skip: Annotated[
-        tuple[str, ...],
-        Parameter(negative="", show_default=False, help="Node to leave out. Can be repeated."),
-    ] = ()
+    skip: Annotated[tuple[str, ...], option("Node to leave out. Can be repeated.")] = ()
     where: Annotated[
         tuple[str, ...],
-        Parameter(
-            negative="",
-            show_default=False,
+        option(
+            "Upgrade only nodes with this label, or with zone=NAME. Can be repeated.",
             metavar="LABEL=VALUE",
-            help="Upgrade only nodes with this label, or with zone=NAME. Can be repeated.",
         ),
     ] = ()
 
@@ -108,9 +101,8 @@ class RolloutScope(NodeScope):
 
     lowest_supported: Annotated[
         str | None,
-        Parameter(
-            help="Oldest version that the new version supports.",
-            show_default="as reported by nodes that have it",
+        option(
+            "Oldest version that the new version supports.", "as reported by nodes that have it"
         ),
     ] = None
 

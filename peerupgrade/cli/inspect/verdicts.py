@@ -9,6 +9,7 @@ from cyclopts import Parameter
 from peerupgrade.api.structs.upgrade import Admission, Deployment
 from peerupgrade.base.reading import texts
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.descriptions import print_findings
 from peerupgrade.cli.terminal.remedies import pasteable
@@ -20,18 +21,12 @@ from peerupgrade.errors import ConfigError, ExitCode
 @command("can-deploy", responds="can_deploy")
 async def can_deploy(
     version: Annotated[
-        str,
-        Parameter(
-            help="Version that the node would have installed.", show_default="the last of --changes"
-        ),
+        str, option("Version that the node would have installed.", "the last of --changes")
     ] = "",
     /,
     *,
     lowest_supported: Annotated[
-        str,
-        Parameter(
-            help="Oldest version that it supports. 0: any.", show_default="that of --changes"
-        ),
+        str, option("Oldest version that it supports. 0: any.", "that of --changes")
     ] = "",
     changes: Annotated[
         str | None,

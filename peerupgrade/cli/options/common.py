@@ -24,6 +24,11 @@ NotedReason: TypeAlias = Annotated[
 NO_REASON = "no reason given"  # the default in an emergency, because nodes refuse an empty reason
 
 
+def option(text: str, default: str = "", **more: Any) -> Parameter:
+    """Describe an option or argument by its help text, and by its default in words, if any."""
+    return Parameter(help=text, show_default=default or False, negative="", **more)
+
+
 def flag(text: str, **more: Any) -> Parameter:
     """Declare an option that is off unless it is given; `text` is its help."""
     return Parameter(help=text, negative="", show_default=False, **more)

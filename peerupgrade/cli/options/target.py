@@ -15,7 +15,7 @@ from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachable
 from peerupgrade.base.reading.texts import variable
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import flag, option
 from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.core.model.names import sort_naturally
@@ -33,8 +33,7 @@ _OUTPUT = Group("Output")
 
 NodeName: TypeAlias = Annotated[str, Parameter(help="Name of the node.")]
 NodeNames: TypeAlias = Annotated[
-    tuple[str, ...],
-    Parameter(name="NAME", negative="", show_default=False, help="Names of one or more nodes."),
+    tuple[str, ...], option("Names of one or more nodes.", name="NAME")
 ]
 Output: TypeAlias = Annotated[
     Literal["table", "json"],
@@ -53,30 +52,23 @@ class AskedNode:
 
     server: Annotated[
         str,
-        Parameter(
+        option(
+            "URL of the node.",
+            "one that runs on this machine as this user",
             env_var="PEERUPGRADE_SERVER",
             group=_NODE,
-            help="URL of the node.",
-            show_default="one that runs on this machine as this user",
         ),
     ] = ""
     cluster: Annotated[
-        str,
-        Parameter(
-            env_var="PEERUPGRADE_CLUSTER",
-            show_default=False,
-            group=_NODE,
-            help="Cluster that the node belongs to.",
-        ),
+        str, option("Cluster that the node belongs to.", env_var="PEERUPGRADE_CLUSTER", group=_NODE)
     ] = ""
-    node: Annotated[str, Parameter(show_default=False, group=_NODE, help="Name of the node.")] = ""
+    node: Annotated[str, option("Name of the node.", group=_NODE)] = ""
     store: Annotated[
         str,
-        Parameter(
-            show_default=False,
-            group=_NODE,
-            help="URL of the store, to ask in place of a node. If no node runs here, the store of"
+        option(
+            "URL of the store, to ask in place of a node. If no node runs here, the store of"
             " PEERUPGRADE_STORE or the settings file is asked.",
+            group=_NODE,
         ),
     ] = ""
 
@@ -193,7 +185,7 @@ def _typed_options(target: AskedNode) -> dict[str, str]:
         options["--store"] = without_password(target.store)
     if target.cluster != variable("PEERUPGRADE_CLUSTER"):
         options["--cluster"] = target.cluster
-    return {option: value for option, value in options.items() if value}
+    return {name: value for name, value in options.items() if value}
 
 
 def _client(running: Running, token: str = "") -> Client:

@@ -14,7 +14,7 @@ from peerupgrade.agent.config.configuration import DECLARED, unknown_version, wa
 from peerupgrade.base.reading.declarations import Declaration
 from peerupgrade.base.reading.missing import SeveralMissingError
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import flag, option
 from peerupgrade.cli.options.declared import Option, make_options
 from peerupgrade.cli.terminal.show import print_message
 
@@ -51,9 +51,8 @@ def node(
     *,
     config: Annotated[
         str | None,
-        Parameter(
-            help="TOML file with settings.",
-            show_default="PEERUPGRADE_CONFIG, else ./peerupgrade.toml if it exists",
+        option(
+            "TOML file with settings.", "PEERUPGRADE_CONFIG, else ./peerupgrade.toml if it exists"
         ),
     ] = None,
     check: Annotated[bool, flag("Only check the settings, and exit.")] = False,

@@ -5,11 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-from cyclopts import Parameter
-
 from peerupgrade.base.reading.texts import variable
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import flag
+from peerupgrade.cli.options.common import flag, option
 from peerupgrade.cli.terminal.show import is_confirmed, print_message
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode, RefusedError
@@ -20,17 +18,17 @@ def start_over(
     *,
     cluster: Annotated[
         str,
-        Parameter(
+        option(
+            "Name of the cluster.",
+            "that of the settings, else default",
             env_var="PEERUPGRADE_CLUSTER",
-            help="Name of the cluster.",
-            show_default="that of the settings, else default",
         ),
     ] = "",
     config: Annotated[
         str | None,
-        Parameter(
-            help="TOML file with the settings of a node.",
-            show_default="PEERUPGRADE_CONFIG, else ./peerupgrade.toml if it exists",
+        option(
+            "TOML file with the settings of a node.",
+            "PEERUPGRADE_CONFIG, else ./peerupgrade.toml if it exists",
         ),
     ] = None,
     yes: Annotated[bool, flag("Do not ask for a confirmation.")] = False,

@@ -12,7 +12,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import AsJson, Processes
+from peerupgrade.cli.options.common import AsJson, Processes, option
 from peerupgrade.cli.outputs import Exploration
 from peerupgrade.cli.terminal.interruption import interruptions
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
@@ -26,12 +26,7 @@ if TYPE_CHECKING:
 def explore(
     *,
     world: Annotated[
-        list[str] | None,
-        Parameter(
-            negative="",
-            help="Small cluster to explore. Can be repeated.",
-            show_default="all",
-        ),
+        list[str] | None, option("Small cluster to explore. Can be repeated.", "all")
     ] = None,
     sample: Annotated[
         int,

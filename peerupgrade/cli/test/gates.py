@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 from cyclopts import Parameter
 
 from peerupgrade.cli.declare import command
+from peerupgrade.cli.options.common import option
 from peerupgrade.cli.outputs import FoundGate, Gates
 from peerupgrade.cli.terminal.show import print_table, print_value
 from peerupgrade.core.model.schemes import LIST, SCHEMES, Scheme
@@ -24,16 +25,9 @@ def gates(
     ] = (Path(),),
     /,
     *,
-    installed: Annotated[
-        str, Parameter(help="Version that is being built.", show_default=False)
-    ] = "",
-    lowest_supported: Annotated[
-        str, Parameter(help="Oldest version that it can run beside.", show_default=False)
-    ] = "",
-    known: Annotated[
-        tuple[str, ...],
-        Parameter(help="Existing version. Can be repeated.", show_default=False, negative=""),
-    ] = (),
+    installed: Annotated[str, option("Version that is being built.")] = "",
+    lowest_supported: Annotated[str, option("Oldest version that it can run beside.")] = "",
+    known: Annotated[tuple[str, ...], option("Existing version. Can be repeated.")] = (),
     version_scheme: Annotated[
         str,
         Parameter(

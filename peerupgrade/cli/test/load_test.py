@@ -14,7 +14,7 @@ from cyclopts.validators import Number
 
 from peerupgrade.base.reading.texts import items, read_value, variable
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import Output, flag
+from peerupgrade.cli.options.common import Output, flag, option
 from peerupgrade.cli.terminal.pictures import check_picture, write_picture
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
 from peerupgrade.errors import ConfigError, ExitCode
@@ -30,19 +30,18 @@ def load_test(  # noqa: PLR0913
     nodes: Annotated[int, Parameter(validator=_NODES, help="Number of nodes.")] = 100,
     scenario: Annotated[
         list[str] | None,
-        Parameter(
-            help="What happens around the last upgrade: steady, master-last, master-killed,"
+        option(
+            "What happens around the last upgrade: steady, master-last, master-killed,"
             " lost-broadcast, slow-nodes, churn, or all. Can be repeated.",
-            show_default="none",
-            negative=(),
+            "none",
         ),
     ] = None,
     store: Annotated[
         str,
-        Parameter(
+        option(
+            "URL of the store to measure.",
+            "a new server on this machine",
             env_var="PEERUPGRADE_STORE",
-            help="URL of the store to measure.",
-            show_default="a new server on this machine",
         ),
     ] = "",
     versions: Annotated[
@@ -50,72 +49,44 @@ def load_test(  # noqa: PLR0913
     ] = 5,
     processes: Annotated[
         int | None,
-        Parameter(
-            validator=_PROCESSES,
-            help="Processes that share the nodes, on each host.",
-            show_default="one per core",
+        option(
+            "Processes that share the nodes, on each host.", "one per core", validator=_PROCESSES
         ),
     ] = None,
     picture: Annotated[
         Path | None,
-        Parameter(
-            help="File for a picture of the stages: SVG, or PNG if its name ends so.",
-            show_default="none",
-        ),
+        option("File for a picture of the stages: SVG, or PNG if its name ends so.", "none"),
     ] = None,
     config: Annotated[
         Path | None,
-        Parameter(
-            help="TOML file of your nodes, for their store, lock servers and leases.",
-            show_default="none",
-        ),
+        option("TOML file of your nodes, for their store, lock servers and leases.", "none"),
     ] = None,
     hosts: Annotated[
-        list[str] | None,
-        Parameter(
-            help="Machines for the nodes, separated by commas.",
-            show_default="this machine",
-            negative=(),
-        ),
+        list[str] | None, option("Machines for the nodes, separated by commas.", "this machine")
     ] = None,
     launcher: Annotated[
-        str,
-        Parameter(
-            help="Command that runs a program on {host}, and passes its input on.",
-            show_default="ssh",
-        ),
+        str, option("Command that runs a program on {host}, and passes its input on.", "ssh")
     ] = "",
     python: Annotated[
-        str,
-        Parameter(
-            help="Interpreter that has peerupgrade on the hosts.",
-            show_default="the same path as here",
-        ),
+        str, option("Interpreter that has peerupgrade on the hosts.", "the same path as here")
     ] = "",
-    report: Annotated[
-        Path | None, Parameter(help="File for a report in HTML.", show_default="none")
-    ] = None,
+    report: Annotated[Path | None, option("File for a report in HTML.", "none")] = None,
     baseline: Annotated[
-        Path | None,
-        Parameter(
-            help="JSON of an earlier run with scenarios, to compare with.", show_default="none"
-        ),
+        Path | None, option("JSON of an earlier run with scenarios, to compare with.", "none")
     ] = None,
     fail_if_slower: Annotated[
         bool, flag("Fail if a time is worse than the baseline, beyond the noise.")
     ] = False,
     max_median_ms: Annotated[
         list[str] | None,
-        Parameter(
-            help="Limit for the median time of a switch: MS for each scenario, or SCENARIO=MS."
+        option(
+            "Limit for the median time of a switch: MS for each scenario, or SCENARIO=MS."
             " Can be repeated.",
-            show_default="none",
-            negative=(),
+            "none",
         ),
     ] = None,
     max_p99_ms: Annotated[
-        list[str] | None,
-        Parameter(help="The same for its 99th percentile.", show_default="none", negative=()),
+        list[str] | None, option("The same for its 99th percentile.", "none")
     ] = None,
     output: Output = "table",
     json: Annotated[bool, flag("Same as --output json.")] = False,

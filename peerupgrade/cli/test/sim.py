@@ -12,7 +12,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import AsJson, Processes
+from peerupgrade.cli.options.common import AsJson, Processes, option
 from peerupgrade.cli.outputs import FailedSeed, Simulation
 from peerupgrade.cli.terminal.interruption import interruptions
 from peerupgrade.cli.terminal.show import print_message, print_table, print_value
@@ -34,11 +34,7 @@ def sim(
     first: Annotated[int, Parameter(validator=Number(gte=0), help="First seed.")] = 0,
     seed: Annotated[int | None, Parameter(help="Run only this seed, and print its events.")] = None,
     only: Annotated[
-        str,
-        Parameter(
-            help="Events of that seed to keep, by number, for example 3,8,41.",
-            show_default="all",
-        ),
+        str, option("Events of that seed to keep, by number, for example 3,8,41.", "all")
     ] = "",
     nodes: Annotated[int, _COUNT, Parameter(help="Nodes at the start of each simulation.")] = 5,
     processes: Processes = None,

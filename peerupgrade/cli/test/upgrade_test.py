@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
-from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.base.reading.sources import pairs
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
-from peerupgrade.cli.options.common import Output
+from peerupgrade.cli.options.common import Output, option
 from peerupgrade.cli.terminal.interruption import run_until_signal
 from peerupgrade.cli.terminal.show import print_item, print_message, print_table, print_value
 from peerupgrade.cli.terminal.values import plain
@@ -25,41 +24,37 @@ if TYPE_CHECKING:
 _EXIT_CODES = {"passed": ExitCode.OK, "upgrade_fails": ExitCode.NOT_SETTLED}
 
 
-def _option(text: str, default: str = "", **more: Any) -> Parameter:
-    return Parameter(help=text, show_default=default or False, negative="", **more)
-
-
 @command("test-upgrade", prints="testing.upgradetest.result:UpgradeTestResult")
 def upgrade_test(  # noqa: PLR0913
     *,
     old: Annotated[
-        str | None, _option("Old release: a git revision or a directory.", name="--from")
+        str | None, option("Old release: a git revision or a directory.", name="--from")
     ] = None,
-    to: Annotated[str | None, _option("New release.", "the working tree")] = None,
-    run: Annotated[str | None, _option("Command that serves HTTP on {port}.")] = None,
+    to: Annotated[str | None, option("New release.", "the working tree")] = None,
+    run: Annotated[str | None, option("Command that serves HTTP on {port}.")] = None,
     check: Annotated[
         str | None,
-        _option("Command that sends requests to {url}, and exits with 0 if all is well."),
+        option("Command that sends requests to {url}, and exits with 0 if all is well."),
     ] = None,
     install: Annotated[
-        str | None, _option("Command that installs a release in its directory.")
+        str | None, option("Command that installs a release in its directory.")
     ] = None,
     prepare: Annotated[
-        str | None, _option("Command that migrates the database for a release.")
+        str | None, option("Command that migrates the database for a release.")
     ] = None,
-    reset: Annotated[str | None, _option("Command that empties the database.")] = None,
+    reset: Annotated[str | None, option("Command that empties the database.")] = None,
     worker: Annotated[
-        tuple[str, ...], _option("Command that runs a worker. Can be repeated.", json_list=False)
+        tuple[str, ...], option("Command that runs a worker. Can be repeated.", json_list=False)
     ] = (),
     ready: Annotated[
-        str | None, _option("Path that answers once a server is ready.", "its port is open")
+        str | None, option("Path that answers once a server is ready.", "its port is open")
     ] = None,
     env: Annotated[
-        tuple[str, ...], _option("Variable for all commands, as KEY=VALUE. Can be repeated.")
+        tuple[str, ...], option("Variable for all commands, as KEY=VALUE. Can be repeated.")
     ] = (),
     timeout_s: Annotated[
         float | None,
-        _option("Seconds that each command may take.", "600", validator=Number(gt=0, lte=1e6)),
+        option("Seconds that each command may take.", "600", validator=Number(gt=0, lte=1e6)),
     ] = None,
     output: Output = "table",
 ) -> int:
