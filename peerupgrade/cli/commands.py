@@ -67,12 +67,11 @@ GROUPS: Mapping[str, tuple[Command, ...]] = {
         (resources.files("peerupgrade.cli") / "commands.json").read_text("utf-8")
     ).items()
 }
-COMMANDS = {command.words: command for commands in GROUPS.values() for command in commands}
 
 
 def deprecation(words: Sequence[str]) -> str:
     """Return the warning for a command line with a deprecated command; "" for any other one."""
-    for command in COMMANDS.values():
+    for command in (command for commands in GROUPS.values() for command in commands):
         own = command.words.split()
         if command.deprecated and words[: len(own)] == own:
             return f"{command.words} is deprecated: {command.deprecated}"
@@ -81,8 +80,12 @@ def deprecation(words: Sequence[str]) -> str:
 
 def ending_with(word: str) -> list[str]:
     """Return the commands that end with a word, such as `upgrade logs` for `logs`."""
-    current = (words for words, command in COMMANDS.items() if not command.deprecated)
-    return [words for words in current if words.split()[-1] == word]
+    every = (command for commands in GROUPS.values() for command in commands)
+    return [
+        command.words
+        for command in every
+        if command.words.split()[-1] == word and not command.deprecated
+    ]
 
 
 def add_commands(app: App) -> None:

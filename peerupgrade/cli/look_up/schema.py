@@ -10,7 +10,7 @@ import msgspec
 from cyclopts import Parameter
 
 from peerupgrade.api.endpoints import Contract
-from peerupgrade.cli.commands import COMMANDS, Command
+from peerupgrade.cli.commands import GROUPS, Command
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.terminal.show import print_value
 from peerupgrade.errors import NotFoundError
@@ -31,7 +31,8 @@ def schema(
 
 def schema_of(words: str) -> dict[str, object]:
     """Return the JSON schema of a command such as "upgrade status", or raise `NotFoundError`."""
-    known = {name: listed for name, listed in COMMANDS.items() if listed.responds or listed.prints}
+    commands = {listed.words: listed for group in GROUPS.values() for listed in group}
+    known = {name: listed for name, listed in commands.items() if listed.responds or listed.prints}
     scenarios = "lab.loadtest.results:ScenarioResults"
     known["load-test scenario"] = replace(known["load-test"], prints=scenarios)
     if words not in known:

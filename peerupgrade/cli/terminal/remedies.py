@@ -54,9 +54,9 @@ def _completed(found: re.Match[str]) -> str:
 @cache
 def _commands() -> re.Pattern[str]:
     """Return the pattern of the commands that ask a node, with their arguments."""
-    from peerupgrade.cli.commands import COMMANDS  # it loads the parser
+    from peerupgrade.cli.commands import GROUPS  # it loads the parser
 
-    names = "|".join(words for words, command in COMMANDS.items() if command.responds)
+    names = "|".join(one.words for group in GROUPS.values() for one in group if one.responds)
     start = r"\bpeerupgrade |(?:(?<=, or )|(?<=: ))(?=upgrade )"  # alternatives omit the first word
     prose = rf"(?:there|(?:{PROSE})(?!{_AT_END}))(?![\w.-]|[:,/@=+%]\S)"
     argument = rf" (?!{prose})(?:{_ARGUMENT})"
