@@ -24,11 +24,9 @@ class Caller(Protocol):
 
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
         """Send a request to an endpoint of the node, and return the decoded response."""
-        ...
 
     def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncIterator[R]:
         """Send a request to a streaming endpoint of the node, and yield each decoded event."""
-        ...
 
 
 class Endpoint(Generic[P, Q, R]):

@@ -363,9 +363,8 @@ class RedisStore:
             needed = self._replicas.needed_of(int(raw[2])) if raw[0] in _WRITTEN else 0
             confirmed = await self._replicas.confirm(connection, needed)
         reply = self._read(raw, known)
-        if confirmed >= needed or not isinstance(
-            reply, replies.Done | replies.Claimed
-        ):  # mutant: durable
+        # mutant: durable
+        if confirmed >= needed or not isinstance(reply, replies.Done | replies.Claimed):
             return reply
         # A hold (R23), an exclusion (S8) or a slot (R29) that a failover could still lose must not
         # be reported as done.

@@ -178,7 +178,12 @@ def _read_secret(chosen: dict[str, Any], name: str) -> None:
 def _merge(chosen: dict[str, Any], source: Mapping[str, Any]) -> None:
     for first in dict.fromkeys(one.instead_of for one in DECLARED.values() if one.instead_of):
         names = [first, *(name for name, one in DECLARED.items() if one.instead_of == first)]
-        _override(chosen, source, names)
+        given = [name for name in names if name in source]
+        if len(given) > 1:
+            hint = "give only one of them"
+            raise ConfigError(f"{' and '.join(given)} are alternatives", hint=hint)
+        for name in names if given else ():  # one alternative replaces all earlier ones
+            chosen.pop(name, None)
     chosen |= source
 
 
@@ -206,15 +211,6 @@ def _turn_off(chosen: dict[str, Any], names: Iterable[str]) -> None:
                     f"{option_name(name)} is empty, which turns off {overridden} of the file or"
                     " the environment"
                 )
-
-
-def _override(chosen: dict[str, Any], source: Mapping[str, Any], names: list[str]) -> None:
-    given = [name for name in names if name in source]
-    if len(given) > 1:
-        raise ConfigError(f"{' and '.join(given)} are alternatives", hint="give only one of them")
-    if given:
-        for name in names:
-            chosen.pop(name, None)
 
 
 # --- sources --------------------------------------------------------------------------------------
