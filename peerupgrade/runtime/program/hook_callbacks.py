@@ -126,7 +126,7 @@ class HookRecorder:
     ) -> None:
         self.keeps_types = keeps_types
         self._store, self._loop = store, asyncio.get_running_loop()
-        self._token, self.epoch = run.token, run.epoch
+        self._run, self.epoch = run, run.epoch
         self.state = state
 
     async def save(self, **changes: Any) -> None:
@@ -140,8 +140,8 @@ class HookRecorder:
         state = self.state = replace(self.state, number=self.state.number + 1)
         new = replace(state, **changes)
         request = SaveHook(
-            self._token,
-            self.epoch,
+            self._run.token,
+            self._run.epoch,
             new.phase,
             new.version,
             new.name,
