@@ -24,7 +24,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 from msgpack import Unpacker, UnpackException  # type: ignore[import-untyped]
 from msgspec import Meta, Raw, Struct
-from msgspec.structs import asdict, astuple
+from msgspec.structs import astuple
 
 from peerupgrade.adapters.wire.fields import record_from_fields, record_to_fields
 from peerupgrade.core.messages.packets import (
@@ -190,10 +190,22 @@ def _heartbeat_to_array(beat: Heartbeat) -> tuple[object, ...]:
 
 def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
     beat = _decode_beat(data)
-    values = asdict(beat)
-    values["condition"] = _CONDITIONS[beat.condition]
-    values["membership"] = _MEMBERSHIP_STATES[beat.membership]
-    return Heartbeat(**values)
+    return Heartbeat(
+        beat.id,
+        beat.incarnation,
+        beat.number,
+        beat.installed,
+        beat.lowest,
+        beat.address,
+        _CONDITIONS[beat.condition],
+        beat.operating,
+        _MEMBERSHIP_STATES[beat.membership],
+        beat.reported_by,
+        beat.zone,
+        beat.labels,
+        beat.is_closed,
+        beat.announced,
+    )
 
 
 _cached_heartbeat = lru_cache(maxsize=4096)(_heartbeat_from_bytes)
@@ -290,7 +302,13 @@ class _Digest(Struct, array_like=True, gc=False, frozen=True):
 
 
 _decode_digest = msgspec.msgpack.Decoder(_Digest).decode
-_digest = _cached(lambda data: Digest(*astuple(_decode_digest(data))), 256)
+
+
+def _digest_from_bytes(data: bytes) -> Digest:
+    return Digest(*astuple(_decode_digest(data)))
+
+
+_digest = _cached(_digest_from_bytes, 256)
 
 
 class _Layout:
