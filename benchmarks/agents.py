@@ -8,13 +8,15 @@ import os
 import sys
 import tempfile
 import time
-from asyncio.subprocess import DEVNULL, PIPE
+from asyncio.subprocess import DEVNULL
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.testing.child import Child
 
+_COMMAND = (sys.executable, "-m", "peerupgrade")
 _FORMED_TIMEOUT_S = 120.0
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -34,36 +36,33 @@ async def agents(count: int) -> AsyncIterator[list[int]]:
             **{name: str(directory) for name, directory in directories.items()},
             "PEERUPGRADE_STORE": server.url,
         }
-        started: list[asyncio.subprocess.Process] = []
+        started: list[Child] = []
         try:
             words = ("node", "--installed", "1.0", "--bootstrap-expect", str(count), "--name")
             started += [await start_command(environment, *words, f"a{one}") for one in range(count)]
             await _formed(count, environment)
-            yield [one.pid for one in started]
+            yield [one.process.pid for one in started]
         finally:
-            for one in started:
-                if one.returncode is None:
-                    one.kill()
-            await asyncio.gather(*(one.wait() for one in started))
+            await asyncio.gather(*(one.kill() for one in started))
             await server.stop()
 
 
 async def start_command(
-    environment: Mapping[str, str], *words: str, cwd: str | None = None, stdout: int = DEVNULL
-) -> asyncio.subprocess.Process:
+    environment: Mapping[str, str], *words: str, cwd: Path | None = None
+) -> Child:
     """Start a command of peerupgrade, such as an agent."""
-    command = (sys.executable, "-m", "peerupgrade", *words)
-    return await asyncio.create_subprocess_exec(
-        *command, cwd=cwd, env=environment, stdout=stdout, stderr=DEVNULL
-    )
+    command = Child(words[0])
+    await command.launch((*_COMMAND, *words), environment, cwd)
+    return command
 
 
 async def _formed(count: int, environment: dict[str, str]) -> None:
     async with asyncio.timeout(_FORMED_TIMEOUT_S):
         while True:
             words = ("members", "--node", "a0", "-o", "json")
-            asking = await start_command(environment, *words, stdout=PIPE)
-            printed, _ = await asking.communicate()
+            asking = Child("members")
+            await asking.launch_worker((*_COMMAND, *words), env=environment, stderr=DEVNULL)
+            printed, _ = await asking.process.communicate(b"")
             members = json.loads(printed)["members"] if printed.strip() else []
             if sum(member["operating"] is not None for member in members) == count:
                 return

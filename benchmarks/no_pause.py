@@ -83,18 +83,18 @@ async def _upgraded(*, listens: bool) -> Load:
     with tempfile.TemporaryDirectory(prefix="peerupgrade-bench-") as home:
         address = f"127.0.0.1:{free_port()}"
         environment = _settings(Path(home), address, listens=listens)
-        agent = await start_command(environment, "node", cwd=home)
+        agent = await start_command(environment, "node", cwd=Path(home))
         try:
             await _until_it_answers(address)
             async with under_load(address) as load:
                 words = ("upgrade", "start", "2.0", "--soak", "0s", "--wait")
-                upgrading = await start_command(environment, *words, cwd=home)
-                if await upgrading.wait() or await load.ask() != "2.0":
+                upgrading = await start_command(environment, *words, cwd=Path(home))
+                if await upgrading.process.wait() or await load.ask() != "2.0":
                     raise RuntimeError("the upgrade has failed")
             return load
         finally:
-            agent.send_signal(signal.SIGTERM)
-            await agent.wait()
+            agent.signal(signal.SIGTERM)
+            await agent.process.wait()
 
 
 async def _until_it_answers(address: str) -> None:

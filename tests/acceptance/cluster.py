@@ -63,7 +63,7 @@ class Cluster(Observer):
         """Return the process of the master."""
         while True:
             for process in self.processes:
-                if process.name == other_than or process.process.returncode is not None:
+                if process.name == other_than or not process.is_running:
                     continue
                 status = await process.ask("status", do="status")
                 if status and status["epoch"]:

@@ -54,7 +54,7 @@ OWN_FILES = {
     "guide/__init__.py": "the guide",
     "testing/gates.py": "Python modules, which declare their encoding",
     "integrations/sql/labels.py": "source code, which Python decodes",
-    "testing/upgradetest/processes.py": "what a program has printed",
+    "testing/child.py": "what a program has printed",
     "testing/upgradetest/packages.py": "what installers have written into an environment",
     "testing/upgradetest/database/locations.py": "the first bytes of a database",
     "api/ui/__init__.py": "the page in the package",

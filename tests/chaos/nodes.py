@@ -19,12 +19,12 @@ import aiohttp
 import psutil
 
 from peerupgrade import Client
-from peerupgrade.adapters.processes import die_with_parent
 from peerupgrade.errors import ExitCode, PeerUpgradeError
+from peerupgrade.testing.child import Child
 from tests.chaos.journal import Journal, now_s
 from tests.chaos.release import read_installed, write_installed
 from tests.chaos.servers import url_of
-from tests.support.process import Process, send_signal
+from tests.support.process import Process
 
 WORKER = Path(__file__).with_name("worker.py")
 TELL = Path(__file__).with_name("tell.py")
@@ -356,7 +356,7 @@ class _Running:
             self.note("frozen", began_s=self._frozen_s)
 
     def signal(self, number):
-        raise NotImplementedError
+        self._process.signal(number)
 
     def note(self, kind, **what):
         self.journal.write(kind, node=self.name, start=self.start_number, **what)
@@ -400,9 +400,6 @@ class _Worker(_Running):
     def ended(self):
         return self._listening.done()
 
-    def signal(self, number):
-        self._process.signal(number)
-
     def tell(self, **command):
         if not self._process.process.stdin.is_closing():  # else it has died by itself
             self._process.tell(**command)
@@ -419,7 +416,7 @@ class _Worker(_Running):
         await self._listening
         if not self._noted:
             self._noted = True
-            self.note("ended", status=self._process.process.returncode)
+            self.note("ended", status=self._process.status)
 
 
 class _Agent(_Running):
@@ -450,20 +447,11 @@ class _Agent(_Running):
         self._install(settings, settings.pop("installed"), settings["lowest_supported"])
         self._note_installed("began", lease_s=settings.get("lease_s", 0), disk=place.disk)
         self.log = self._files / "log"
-        self._log = self.log.open("ab")
-        self._process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "peerupgrade", "node"),
-            *("--config", str(self._files / "node.toml")),
-            stdin=asyncio.subprocess.DEVNULL,
-            stdout=self._log,
-            stderr=self._log,
-            env={
-                **os.environ,
-                "PYTHONPATH": str(place.peerupgrade),
-                "XDG_RUNTIME_DIR": str(self._files / "run"),
-            },
-            start_new_session=True,  # a Ctrl-C is for whoever runs this
-            preexec_fn=die_with_parent(os.getpid()),
+        self._process = Child(self.name, self.log)
+        config, run = str(self._files / "node.toml"), str(self._files / "run")
+        await self._process.launch(
+            (sys.executable, "-P", "-m", "peerupgrade", "node", "--config", config),
+            os.environ | {"PYTHONPATH": str(place.peerupgrade), "XDG_RUNTIME_DIR": run},
         )
         self._watching = asyncio.create_task(self._watch())
         self._resigning = None
@@ -537,10 +525,7 @@ class _Agent(_Running):
 
     @property
     def ended(self):
-        return self._process.returncode is not None
-
-    def signal(self, number):
-        send_signal(self._process, number)
+        return self._process.status is not None
 
     def tell(self, *, do, **_):
         """It has no crash points; but it can be told to resign, as operators do it."""
@@ -561,18 +546,15 @@ class _Agent(_Running):
     async def stop(self, leave):
         del leave  # as its settings say
         self.signal(signal.SIGTERM)
-        await self._process.wait()
+        await self._process.process.wait()
 
     async def kill(self):
-        self.signal(signal.SIGCONT)
-        self.signal(signal.SIGKILL)
-        await self._process.wait()
+        await self._process.kill()
         self._watching.cancel()
         await asyncio.gather(self._watching, return_exceptions=True)
-        self._log.close()
         if not self._noted:
             self._noted = True
-            status = self._process.returncode
+            status = self._process.status
             if self.place.is_older and status == ExitCode.USAGE and self._says(_UNREADABLE):
                 status = ExitCode.REFUSED  # only the newest release starts with half a version
             self.note("ended", status=status)

@@ -6,14 +6,11 @@ import os
 import signal
 import subprocess
 import sys
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 
+from peerupgrade.testing.child import Child, send_signal
 
-def send_signal(process, number):
-    """Send a signal without polling, which could take the exit status from another waiter."""
-    if process.returncode is None:
-        with suppress(ProcessLookupError):
-            os.kill(process.pid, number)
+__all__ = ["Process", "popen", "send_signal"]
 
 
 def popen(command, **options):
@@ -25,7 +22,7 @@ def popen(command, **options):
         signal.signal(signal.SIGINT, before)
 
 
-class Process:
+class Process(Child):
     """A Python program that reads its settings from WORKER_SETTINGS.
 
     Args:
@@ -36,9 +33,8 @@ class Process:
     """
 
     def __init__(self, name, program, log=None, **variables):
-        self.name = name
+        super().__init__(name, log)
         self.program = program
-        self.log = log
         self.variables = variables
         self.said = []
         self.changed = asyncio.Condition()
@@ -46,30 +42,19 @@ class Process:
     async def start(self, settings, **options):
         env = {**os.environ, **self.variables, "WORKER_SETTINGS": json.dumps(settings)}
         with self.log.open("ab") if self.log else nullcontext() as stderr:
-            self.process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                str(self.program),
-                stdin=asyncio.subprocess.PIPE,
-                stdout=asyncio.subprocess.PIPE,
-                stderr=stderr,
-                env=env,
-                start_new_session=True,  # a Ctrl-C is for whoever runs the tests
-                **options,
-            )
+            argv = (sys.executable, str(self.program))
+            await self.launch_worker(argv, stderr=stderr, env=env, **options)
         self.reading = asyncio.create_task(self._read())
 
     async def _read(self):
-        while line := await self.process.stdout.readline():
+        while message := await self.receive():
             async with self.changed:
-                self.said.append(json.loads(line))
+                self.said.append(message)
                 self.changed.notify_all()
         await self.process.wait()
         async with self.changed:
-            self.said.append({"exit": self.process.returncode})
+            self.said.append({"exit": self.status})
             self.changed.notify_all()
-
-    def tell(self, **command):
-        self.process.stdin.write(json.dumps(command).encode() + b"\n")
 
     async def hear(self, *keys, since=0, timeout_s=120):
         """Wait for a message with one of the keys, starting with message number `since`."""
@@ -86,17 +71,13 @@ class Process:
         self.tell(**command)
         return (await self.hear(answer, "exit", since=since)).get(answer)
 
-    def signal(self, number):
-        send_signal(self.process, number)
-
     @property
     def operated(self):
         """Every version at which the node was about to operate, in order."""
         return [what["operates"] for what in self.said if "operates" in what]
 
     async def end(self, how=None):
-        if self.process.returncode is None:
-            self.signal(signal.SIGCONT)
-            self.signal(how or signal.SIGKILL)
+        self.signal(signal.SIGCONT)
+        self.signal(how or signal.SIGKILL)
         await asyncio.shield(self.reading)  # a cancelled call can be repeated
         self.process.stdin.close()

@@ -12,21 +12,18 @@ import shlex
 import signal
 import sys
 import time
-from asyncio.subprocess import DEVNULL, Process
 from collections.abc import Callable, Mapping
 from itertools import count
 from pathlib import Path
-from uuid import uuid4
 
 from aiohttp import ClientError, ClientSession
 
 from peerupgrade.adapters.embedded.address import free_port
-from peerupgrade.agent.commands.descendants import Descendants
-from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find
 from peerupgrade.api.structs.members import Member
 from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.testing.child import Child
 
 OLD, NEW = "1.0", "2.0"
 _POLL_S = 0.05
@@ -54,12 +51,11 @@ class DemoNode:
         requests: The number of requests that were sent to the node.
     """
 
-    agent: Process
-
     def __init__(self, home: Path) -> None:
         home.mkdir()
         self.name = home.name
         self.home = home
+        self.agent = Child(f"the agent of {self.name}", home / "log")
         self.port = free_port()
         self.url = f"http://127.0.0.1:{self.port}"
         self.member = Member()
@@ -118,11 +114,10 @@ class DemoNode:
 
     def check(self) -> None:
         """Raise `DemoError` if the agent has ended unexpectedly."""
-        status = self.agent.returncode
-        if status is not None and not self.is_killed:
-            log = (self.home / "log").read_text(encoding="utf-8", errors="replace").splitlines()
+        if self.agent.status is not None and not self.is_killed:
+            log = self.agent.text().splitlines()
             raise DemoError(
-                f"the agent of {self.name} has ended with status {status}",
+                f"{self.agent.name} has ended with status {self.agent.status}",
                 hint=" | ".join(log[-_LOG_LINES:]) or "its log is empty",
             )
 
@@ -148,7 +143,6 @@ class DemoCluster:
         self.pids: list[int] = []
         self._store_url = store_url
         self._session = session
-        self._processes = Descendants(f"demo-{uuid4().hex}")
         self._turns = count()
 
     async def start(self) -> None:
@@ -165,23 +159,14 @@ class DemoCluster:
         argv = [sys.executable, "-m", "peerupgrade", "node"]
         for option, value in node.options(self.name, len(self.nodes)).items():
             argv += [f"--{option}", value]
-        with (node.home / "log").open("ab") as log:
-            node.agent = await start_program(
-                f"the agent of {node.name}",
-                argv,
-                self._processes,
-                stdout=DEVNULL,
-                stderr=log,
-                variables={"PEERUPGRADE_STORE": self._store_url},
-            )
-        self.pids.append(node.agent.pid)
+        await node.agent.launch(argv, os.environ | {"PEERUPGRADE_STORE": self._store_url})
+        self.pids.append(node.agent.process.pid)
 
     async def stop(self) -> None:
         """Stop all agents, which stop their services."""
         for node in self.nodes:
-            if hasattr(node, "agent") and node.agent.returncode is None:
-                node.agent.send_signal(signal.SIGTERM)
-        await self._processes.end(grace_s=_STOP_S)
+            node.agent.signal(signal.SIGTERM)
+        await asyncio.gather(*(node.agent.end_all(_STOP_S) for node in self.nodes))
 
     def client(self) -> Client:
         """Make a client for any running agent, or raise `DemoError`."""

@@ -144,7 +144,7 @@ class _Demo:
             await node.drain()
             node.install(NEW)
             if not node.is_killed:
-                node.agent.send_signal(signal.SIGHUP)
+                node.agent.signal(signal.SIGHUP)
             await self._cluster.until(
                 lambda node=node: node.member.installed == NEW and node.is_ready,  # type: ignore[misc]
                 f"{node.name} runs {NEW}",
@@ -161,8 +161,7 @@ class _Demo:
         victim = next(node for node in cluster.nodes if cluster.master in member_names(node.name))
         victim.is_killed = True  # its service ends with it, so the load balancer leaves it out
         await asyncio.sleep(0.2)
-        victim.agent.kill()
-        await victim.agent.wait()
+        await victim.agent.kill()
         self._result.killed = victim.name
         say(f"{victim.name}: the master ran here; its agent was killed (SIGKILL)")
         await cluster.until(
@@ -188,9 +187,10 @@ class _Demo:
 
     def _hints(self) -> list[str]:
         node, command = self._cluster.nodes[0], f"{sys.executable} -m peerupgrade"
+        pid = node.agent.process.pid
         return [
             f"the cluster {self._cluster.name} runs until Ctrl-C; in another terminal, try",
             *(f"  {command} {words} --cluster {self._cluster.name}" for words in _TRY),
             "or start another upgrade, which then waits for the other nodes:",
-            f"  echo 3.0 >{shlex.quote(str(node.home))}/VERSION && kill -HUP {node.agent.pid}",
+            f"  echo 3.0 >{shlex.quote(str(node.home))}/VERSION && kill -HUP {pid}",
         ]

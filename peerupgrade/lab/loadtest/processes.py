@@ -27,8 +27,8 @@ import uvloop
 from peerupgrade.adapters.stdout import buffer_stdout
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 from peerupgrade.lab.loadtest.hosts import THIS_MACHINE, Host
+from peerupgrade.testing.child import LINE_BYTES_MAX, Child
 
-_LINE_BYTES_MAX = 2**24
 _CLOCK_READINGS = 15
 _END_S = 10.0
 _KEEPALIVE_S, _SILENCE_S = 0.5, 30
@@ -38,7 +38,7 @@ _ANSWER_S, _ANSWER_EACH_S = 120.0, 2.0  # only a worker that hangs takes so long
 Marks: TypeAlias = dict[str, dict[str, float]]  # the times of events, by node and event
 
 
-class WorkerProcess:
+class WorkerProcess(Child):
     """A child process of a load test, whose methods are called over stdin and stdout.
 
     Args:
@@ -51,34 +51,27 @@ class WorkerProcess:
     """
 
     def __init__(self, module: str, names: Sequence[str], host: Host = THIS_MACHINE) -> None:
+        super().__init__(module)
         self.module, self.names, self.host = module, list(names), host
         self.offset_s = self.error_s = 0.0
         self.owes_answer = False
-        self.process: asyncio.subprocess.Process
         self._asking = asyncio.Lock()
 
     async def start(self) -> None:
         """Start the worker process, with pipes for its requests and responses."""
-        self.process = await asyncio.create_subprocess_exec(
-            *self.host.python, "-m", self.module,
-            stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, limit=_LINE_BYTES_MAX,
-            start_new_session=True,  # Ctrl-C reaches only this process, which then ends the workers
-        )  # fmt: skip
+        await self.launch_worker((*self.host.python, "-m", self.module))
         _keep_alive(self.process)
 
     async def ask(self, do: str, **what: Any) -> Any:
         """Call the worker's method `do`; its errors and its loss raise `UnavailableError`."""
-        stdin, stdout, line = self.process.stdin, self.process.stdout, b""
-        assert stdin is not None
-        assert stdout is not None
+        reply = None
         async with self._asking:
             self.owes_answer = True
-            stdin.write(json.dumps({"do": do, **what}).encode() + b"\n")
+            self.tell(do=do, **what)
             with suppress(TimeoutError):
                 async with asyncio.timeout(_ANSWER_S + _ANSWER_EACH_S * len(self.names)):
-                    while (line := await stdout.readline()) and not line.startswith(b'{"'):
-                        line = b""  # a login shell may print a greeting first
-        if not line.endswith(b"\n"):
+                    reply = await self.receive()
+        if reply is None:
             raise UnavailableError(
                 f"the load test has lost the worker of {self.names[0]} on {self.host}",
                 hint="see any message above, and check the memory of that machine"
@@ -86,7 +79,7 @@ class WorkerProcess:
                     ", the network, and that the launcher passes input on" if self.host.name else ""
                 ),
             )
-        reply, self.owes_answer = json.loads(line), False
+        self.owes_answer = False
         if "do" in reply:
             raise UnavailableError(
                 f"the launcher for host {self.host} echoes its input, as a terminal does",
@@ -117,10 +110,6 @@ class WorkerProcess:
             for name, of_node in marks.items()
         }
 
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal to the worker process."""
-        self.process.send_signal(number)
-
     async def kill(self) -> None:
         """Kill the process if it still runs."""
         if self.host.name and self.process.stdin is not None:
@@ -128,10 +117,7 @@ class WorkerProcess:
             self.process.stdin.close()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self.process.wait(), _END_S)
-        if self.process.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(self.process.pid, signal.SIGKILL)
-        await self.process.wait()
+        await super().kill()
 
 
 def _keep_alive(process: asyncio.subprocess.Process) -> None:
@@ -186,7 +172,7 @@ def run_worker(make: type) -> None:
 
 async def _serve_requests(make: type) -> None:
     worker = make()
-    reader = asyncio.StreamReader(limit=_LINE_BYTES_MAX)
+    reader = asyncio.StreamReader(limit=LINE_BYTES_MAX)
 
     def end() -> NoReturn:
         """End at once, even in the middle of a request."""

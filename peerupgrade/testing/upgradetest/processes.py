@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import secrets
 import subprocess
 import time
 from collections.abc import Mapping
@@ -13,9 +12,8 @@ from pathlib import Path
 
 import psutil
 
-from peerupgrade.agent.commands.descendants import Descendants
-from peerupgrade.agent.commands.launch import start_program
 from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.testing.child import Child
 
 # As Python, Node.js or Java, and Go print them. The group is the type of the error.
 _TRACEBACK = re.compile(
@@ -25,7 +23,7 @@ _TRACEBACK = re.compile(
     re.MULTILINE,
 )
 _PYTHON_TRACEBACK = "Traceback (most recent call last)"
-_BYTES_MAX, _LINES_MAX, _LINE_CHARS_MAX = 500_000, 30, 300
+_LINES_MAX, _LINE_CHARS_MAX = 30, 300
 _GRACE_S = 2.0
 _REST_S, _BUSY_S_MAX = 0.25, 10.0
 _COLOUR = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
@@ -51,7 +49,7 @@ def failing_at_any_line(command: str) -> str:
     return script
 
 
-class Process:
+class Process(Child):
     """One run of a shell command.
 
     Attributes:
@@ -59,31 +57,13 @@ class Process:
         address: Where a server listens, as `host:port`.
     """
 
-    _process: asyncio.subprocess.Process
-
     def __init__(self, name: str, log: Path, release: str = "") -> None:
-        self.name, self.release, self.address, self._log = name, release, "", log
-        self._descendants = Descendants(f"test-{secrets.token_hex(8)}")
-        self._is_started = self.is_stopped = False
+        super().__init__(name, log)
+        self.release, self.address, self.is_stopped = release, "", False
 
     async def start(self, command: str, directory: Path, variables: Mapping[str, str]) -> None:
         """Start the command."""
-        with self._log.open("ab") as log:
-            self._process = await start_program(
-                self.name,
-                ("/bin/sh", "-c", failing_at_any_line(command)),
-                self._descendants,
-                stdout=log,
-                stderr=log,
-                directory=directory,
-                inherited=variables,
-            )
-        self._is_started = True
-
-    @property
-    def status(self) -> int | None:
-        """The exit status; None while the command runs."""
-        return self._process.returncode
+        await self.launch(("/bin/sh", "-c", failing_at_any_line(command)), variables, directory)
 
     @property
     def ending(self) -> str:
@@ -92,16 +72,9 @@ class Process:
         how = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
         return f"{self.name} {how}"
 
-    @property
-    def printed(self) -> int:
-        """The number of bytes that it has printed."""
-        return self._log.stat().st_size
-
-    def text(self, start: int) -> str:
-        """Return the output after the first `start` bytes, with any secrets that it has."""
-        with self._log.open("rb") as log:
-            log.seek(max(start, self.printed - _BYTES_MAX))
-            return _COLOUR.sub("", log.read().decode(errors="replace"))
+    def text(self, start: int = 0) -> str:
+        """Return the output without its colours."""
+        return _COLOUR.sub("", super().text(start))
 
     def tracebacks(self, start: int = 0) -> set[str]:
         """Return the types of the errors whose tracebacks follow the first `start` bytes."""
@@ -112,7 +85,7 @@ class Process:
 
     def output(self, start: int = 0) -> str:
         """Return the first traceback after `start`, without the frames of libraries; or the end."""
-        text = self.text(start).replace(f"{self._log.parent}/", "")
+        text = self.text(start).replace(f"{self.log.parent}/", "")
         lines = _LIBRARY_FRAME.sub("", text).strip("\n").splitlines()
         first = next(
             (at for at, line in enumerate(lines) if _PYTHON_TRACEBACK in line), -_LINES_MAX
@@ -143,7 +116,5 @@ class Process:
     async def stop(self) -> None:
         """End the command and all its descendants."""
         if not self.is_stopped:
-            await self._descendants.end(grace_s=_GRACE_S)
-            if self._is_started:
-                await self._process.wait()
+            await self.end_all(_GRACE_S)
             self.is_stopped = True
