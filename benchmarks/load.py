@@ -1,36 +1,32 @@
-"""Clients that ask a service all the time, and remember everything that goes wrong."""
+"""What benchmarks and tests add to the load generator: a block, plain requests, and pauses."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
-from aiohttp import ClientError
-
-Request = Callable[[], Awaitable[str | None]]  # returns the answer, or None if it has sent nothing
+from peerupgrade.lab.load import LoadGenerator, Request
 
 _TIMEOUT_S = 60.0
 _PAUSE_S = 0.005
 
 
-class Load:
+class Load(LoadGenerator):
     """Clients of one service.
 
     Args:
         address: IP:PORT, or the path of a socket. Only `ask` needs it.
+        pause_s: How long a client waits after each request.
 
     Attributes:
-        answers: how often each text was the answer.
-        failed: what went wrong, such as a refused or reset connection.
         longest_pause_s: longest time without an answer.
     """
 
-    def __init__(self, address: str = "") -> None:
+    def __init__(self, address: str = "", pause_s: float = _PAUSE_S) -> None:
+        super().__init__(pause_s)
         self.address = address
-        self.answers, self.failed = Counter[str](), Counter[str]()
         self.longest_pause_s = 0.0
         self._answered_s = time.monotonic()
 
@@ -56,11 +52,17 @@ class Load:
         return text
 
     @asynccontextmanager
-    async def clients(self, *requests: Request) -> AsyncIterator[Load]:
-        """Run one client for each request, which repeats it until the block ends."""
-        asking = [asyncio.create_task(self._repeat(request)) for request in requests]
+    async def clients(self, *requests: Request, finish: bool = False) -> AsyncIterator[Load]:
+        """Run one client for each request, which repeats it until the block ends.
+
+        The last requests are cancelled, unless they must `finish` for their outcome to be known.
+        """
+        asking = [asyncio.create_task(self.repeat(request)) for request in requests]
         try:
             yield self
+            if finish:
+                self.end()
+                await asyncio.wait(asking)
         finally:
             for task in asking:
                 task.cancel()
@@ -69,17 +71,12 @@ class Load:
             if isinstance(ending, Exception):  # a client that has crashed counts no failures
                 raise ending
 
-    async def _repeat(self, request: Request) -> None:
-        while True:
-            try:
-                if (answer := await request()) is not None:
-                    self.answers[answer] += 1
-                    now_s = time.monotonic()
-                    self.longest_pause_s = max(self.longest_pause_s, now_s - self._answered_s)
-                    self._answered_s = now_s
-            except (OSError, ClientError) as error:  # also a time-out
-                self.failed[repr(error)] += 1
-            await asyncio.sleep(_PAUSE_S)
+    def count(self, answer: str) -> None:
+        """Count an answer, and measure the time since the previous one."""
+        super().count(answer)
+        now_s = time.monotonic()
+        self.longest_pause_s = max(self.longest_pause_s, now_s - self._answered_s)
+        self._answered_s = now_s
 
 
 def under_load(address: str, clients: int = 8) -> AbstractAsyncContextManager[Load]:

@@ -5,6 +5,7 @@ import shlex
 import signal
 import sys
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from itertools import permutations
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import psutil
 import pytest
 from aiohttp import ClientError, ClientSession, ClientTimeout
 
+from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.errors import ExitCode
 from tests.support.waiting import eventually, until
@@ -47,25 +49,23 @@ class Hosts:
 
     def __init__(self, agents, session):
         self.agents, self.session = agents, session
-        self.ports, self.answers, self.clients = {}, {}, []
+        self.ports, self.answers = {}, {}
         agents.settings = {"STORE": agents.settings["STORE"]}
 
     def start(self, name):
         if name not in self.ports:
             self.ports[name] = free_port()
-            self.clients.append(asyncio.create_task(self._ask(name)))
         self.answers[name] = []
         self.agents.start(name, run=f"{SERVER} {self.ports[name]} {{version}} none 0")
 
-    async def _ask(self, name):
-        while True:
+    async def ask(self, name):
+        if name in self.ports:
             answers, answer = self.answers[name], None
             with suppress(ClientError, TimeoutError):
                 async with self.session.get(f"http://127.0.0.1:{self.ports[name]}/") as response:
                     answer = await response.text()
             if answer or answers:  # from the first answer of this start on
                 answers.append(answer)
-            await asyncio.sleep(0.02)
 
     async def serve(self, *names):
         await until(lambda: all(len(self.answers[name]) >= 20 for name in names))
@@ -79,22 +79,18 @@ class Hosts:
 
 
 @asynccontextmanager
-async def under_load(agents):
+async def under_load(agents, *names):
     async with ClientSession(timeout=ClientTimeout(total=30)) as session:
         hosts = Hosts(agents, session)
-        try:
+        async with Load(pause_s=0.02).clients(*(partial(hosts.ask, name) for name in names)):
             yield hosts
-        finally:
-            for client in hosts.clients:
-                client.cancel()
-            await asyncio.gather(*hosts.clients, return_exceptions=True)
 
 
 @pytest.mark.trial
 @pytest.mark.parametrize("dead", ["the master", "another host"])
 @pytest.mark.parametrize("order", list(permutations(("store", "first", "second"))), ids="-".join)
 async def test_the_survivors_serve_in_every_order_of_return(agents, store, order, dead):
-    async with under_load(agents) as hosts:
+    async with under_load(agents, "dead", "first", "second", "new") as hosts:
         names, survivors = ["dead", "first", "second"], ["first", "second", "new"]
         for name in names if dead == "the master" else reversed(names):
             hosts.start(name)
@@ -132,7 +128,7 @@ async def test_the_survivors_serve_in_every_order_of_return(agents, store, order
 
 @pytest.mark.trial
 async def test_a_host_joins_members_that_have_the_last_release(agents, store, last_release):
-    async with under_load(agents) as hosts:
+    async with under_load(agents, "dead", "old", "new") as hosts:
         agents.releases = dict.fromkeys(("dead", "old"), last_release)
         for name in ("old", "dead"):
             hosts.start(name)

@@ -8,6 +8,7 @@ import random
 import re
 import shutil
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from redis.backoff import NoBackoff
 from redis.exceptions import ConnectionError as NotThereError
 from redis.exceptions import ReadOnlyError, RedisError
 
+from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
@@ -116,40 +118,38 @@ class Group:
                     await client.shutdown(nosave=True)
 
 
-class Load:
+class Writers(Load):
     """Clients that write to the primary, read what they wrote, and follow it when it moves.
 
     `failed`: requests that met no answer. `moved`: those that met a server that had handed over;
-    they were made again at the new one. `lost`: reads that did not find what was written.
+    their clients went on at the new one. `lost`: reads that did not find what was written.
     `primaries`: who has acknowledged writes.
     """
 
     def __init__(self, group):
+        super().__init__(pause_s=PAUSE_S)
         self.group = group
         self.values, self.primaries, self.moved = {}, set(), 0
-        self.failed, self.lost = [], []
-        self._ends = asyncio.Event()
+        self.lost, self._keys = [], map(str, itertools.count())
+        self._connections = {}  # by the number of the client, with the name of the server
 
-    async def __aenter__(self):
-        self._tasks = [asyncio.create_task(self._write(number)) for number in range(CLIENTS)]
-        return self
+    @contextlib.asynccontextmanager
+    async def running(self):
+        async with contextlib.AsyncExitStack() as stack:
+            writes = (partial(self._write, stack, number) for number in range(CLIENTS))
+            async with self.clients(*writes, finish=True):
+                yield self
 
-    async def __aexit__(self, *error):
-        self._ends.set()
-        await asyncio.gather(*self._tasks)
-
-    async def _write(self, number):
-        keys = (f"{number}:{count}" for count in itertools.count())
-        key = next(keys)
-        while not self._ends.is_set():
+    async def _write(self, stack, number):
+        if number not in self._connections:
             primary = await self._primary()
-            async with self.group.client(primary) as client:
-                while not self._ends.is_set() and await self._put(client, primary, key):
-                    key = next(keys)
-                    await asyncio.sleep(PAUSE_S)
+            client = await stack.enter_async_context(self.group.client(primary))
+            self._connections[number] = client, primary
+        if not await self._put(*self._connections[number], next(self._keys)):
+            del self._connections[number]
 
     async def _put(self, client, primary, key):
-        """Write one and read an older one; False: that has to be done again elsewhere."""
+        """Write one and read an older one; return False if the client must look for the primary."""
         value = str(random.random())
         try:
             await client.set(key, value)
@@ -162,7 +162,7 @@ class Load:
             self.moved += 1
             return False
         except RedisError as error:
-            self.failed.append((primary, repr(error)))
+            self.failed[f"{primary}: {error!r}"] += 1
             return False
         return True
 
@@ -222,7 +222,7 @@ async def turns(agents):
 
 async def judge(load, group):
     """All runs Valkey, and no client has met anything but a server that had handed over."""
-    assert load.failed == []
+    assert load.failed == {}
     assert load.lost == []
     assert load.moved > 0
     assert await load.missing() == []
@@ -234,7 +234,7 @@ async def judge(load, group):
 async def test_a_rollout_replaces_redis_by_valkey_under_load(agents, group):
     await group.start("n1")
     await beside(agents, group)
-    async with Load(group) as load:
+    async with Writers(group).running() as load:
         code, answer, said = await agents.ask("n2", "upgrade", "start", text(new), "--wait")
         assert code == ExitCode.OK, (said, answer)
         assert answer["last_rollout"]["outcome"] == "done"
@@ -248,7 +248,7 @@ async def test_a_primary_without_failover_stops_the_rollout(agents, group):
     await group.start("n2")  # it moves to the oldest replica, which is n1
     group.change("n1", "drain_command", "true")
     await beside(agents, group)
-    async with Load(group) as load:
+    async with Writers(group).running() as load:
         code, answer, _ = await agents.ask("n2", "upgrade", "start", text(new), "--wait")
         assert code == ExitCode.NOT_SETTLED
         (failed,) = [one for one in answer["blockers"] if one["code"] == "step_failed"]

@@ -4,7 +4,7 @@ import pytest
 from aiohttp import ClientSession
 
 from peerupgrade.lab.demo.agents import DemoCluster, DemoError
-from peerupgrade.lab.demo.load import LoadGenerator
+from peerupgrade.lab.demo.load import NotesLoad
 
 
 def test_a_node_that_was_undrained_after_the_last_poll_gets_the_requests(tmp_path):
@@ -23,7 +23,7 @@ def test_a_node_that_was_undrained_after_the_last_poll_gets_the_requests(tmp_pat
 async def test_requests_that_bypass_the_balancer_count_for_their_node(tmp_path):
     async with ClientSession() as session:
         cluster = DemoCluster(tmp_path, "", session, 2)  # not started, so its requests fail
-        load = LoadGenerator(session, cluster)
+        load = NotesLoad(session, cluster)
         load.notes["a"] = "text"
         await load.verify()
-    assert ([node.requests for node in cluster.nodes], load.failed) == ([1, 1], 2)
+    assert ([node.requests for node in cluster.nodes], load.failed.total()) == ([1, 1], 2)

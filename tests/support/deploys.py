@@ -11,10 +11,12 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from itertools import count
 
 import aiohttp
 
+from benchmarks.load import Load
 from peerupgrade.adapters.embedded.address import free_port
 from tests.support.waiting import WAIT_S, eventually, until, until_in_thread
 
@@ -44,7 +46,7 @@ class Platform:
     def __init__(self, session, migrate, serve):
         self._migrate, self._serve = migrate, serve
         self.session, self.processes, self.servers = session, [], {}
-        self.open, self.good, self.bad = Counter(), 0, []
+        self.open, self.load = Counter(), Load(pause_s=0.05)
 
     def spawn(self, home, *words):
         options = {"cwd": home, "stdout": subprocess.DEVNULL, "process_group": 0}
@@ -88,21 +90,23 @@ class Platform:
         await self.stop(server)
 
     async def serves_more(self):
-        goal = self.good + 20
-        await until(lambda: self.bad or self.good >= goal)
-        assert self.bad == []
+        goal = self.load.answers.total() + 20
+        await until(lambda: self.load.failed or self.load.answers.total() >= goal)
+        assert self.load.failed == {}
 
     async def _post(self, port, path):
         async with self.session.post(f"http://127.0.0.1:{port}/{path}") as response:
             return await response.json() if response.ok else response.status
 
     async def client(self, prefix):
+        """Send the requests of one client, and yield after each."""
         expected = Counter()
         await until(lambda: self.servers)
         for number in count():
             name = f"{prefix}{number // 5}"
             expected[name] += number
             await self.expect(f"score/{name}/{number}", name=name, points=expected[name])
+            yield
 
     async def expect(self, path, **values):
         """Send a request to any server, and count whether its answer has these values."""
@@ -111,10 +115,9 @@ class Platform:
         (answer,) = await asyncio.gather(self._post(port, path), return_exceptions=True)
         self.open[port] -= 1
         if isinstance(answer, dict) and values.items() <= answer.items():
-            self.good += 1
+            self.load.count("good")
         else:
-            self.bad.append(answer)
-        await asyncio.sleep(0.05)
+            self.load.failed[repr(answer)] += 1
         return answer
 
 
@@ -129,13 +132,11 @@ async def under_load(migrate, serve, kind=Platform):
     """Yield a platform with two clients. The commands are arguments of Python."""
     async with aiohttp.ClientSession() as session:
         platform = kind(session, migrate, serve)
-        clients = [asyncio.create_task(platform.client(name)) for name in ("ann", "bob")]
+        requests = (partial(anext, platform.client(name), None) for name in ("ann", "bob"))
         try:
-            yield platform
+            async with platform.load.clients(*requests) as load:
+                yield platform
         finally:
-            for client in clients:
-                client.cancel()
-            await asyncio.wait(clients)
             platform.close()
-    print(f"{len(platform.bad)} bad requests of {platform.good + len(platform.bad)}")
-    assert platform.bad == []
+    print(f"{load.failed.total()} bad requests, {load.answers.total()} good ones")
+    assert load.failed == {}

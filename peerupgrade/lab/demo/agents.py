@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -164,8 +163,6 @@ class DemoCluster:
 
     async def stop(self) -> None:
         """Stop all agents, which stop their services."""
-        for node in self.nodes:
-            node.agent.signal(signal.SIGTERM)
         await asyncio.gather(*(node.agent.end_all(_STOP_S) for node in self.nodes))
 
     def client(self) -> Client:

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
+from functools import partial
 from itertools import count
 from typing import Any
 
 from aiohttp import ClientError, ClientSession
 
 from peerupgrade.lab.demo.agents import NEW, DemoCluster, DemoNode
+from peerupgrade.lab.load import LoadGenerator
 
 _WORKERS = 4
 _NOTES_PER_WORKER = 50
 _PAUSE_S = 0.05
-_FAILURES_SHOWN = 3
 
 
-class LoadGenerator:
+class NotesLoad(LoadGenerator):
     """The demo's client, which writes and reads notes and counts every failed request.
 
     A note is a short text that the demo's web service stores. Requests are never repeated. Several
@@ -25,36 +27,26 @@ class LoadGenerator:
 
     Attributes:
         notes: The last acknowledged value of each note.
-        served, failed: The numbers of successful and of failed requests.
-        failures: Descriptions of the first failures.
     """
 
     def __init__(self, session: ClientSession, cluster: DemoCluster) -> None:
+        super().__init__(_PAUSE_S)
         self._session = session
         self._cluster = cluster
-        self._is_ending = False
         self.notes: dict[str, str] = {}
-        self.served = self.failed = 0
-        self.failures: list[str] = []
 
     async def run(self) -> None:
         """Send requests until `end` is called."""
-        await asyncio.gather(*(self._work(worker) for worker in range(_WORKERS)))
+        requests = (partial(self._write, worker, count()) for worker in range(_WORKERS))
+        await asyncio.gather(*map(self.repeat, requests))
 
-    def end(self) -> None:
-        """Finish the current requests, and send no more."""
-        self._is_ending = True
-
-    async def _work(self, worker: int) -> None:
-        for turn in count():
-            if self._is_ending:
-                return
-            note, text = f"{worker}-{turn % _NOTES_PER_WORKER}", f"as written in turn {turn}"
-            self.notes.pop(note, None)  # unknown until the write is acknowledged
-            if await self._send(self._cluster.next_node(), "PUT", note, {"text": text}) is not None:
-                self.notes[note] = text
-                await self._read(self._cluster.next_node(), note)
-            await asyncio.sleep(_PAUSE_S)
+    async def _write(self, worker: int, turns: Iterator[int]) -> None:
+        turn = next(turns)
+        note, text = f"{worker}-{turn % _NOTES_PER_WORKER}", f"as written in turn {turn}"
+        self.notes.pop(note, None)  # unknown until the write is acknowledged
+        if await self._send(self._cluster.next_node(), "PUT", note, {"text": text}) is not None:
+            self.notes[note] = text
+            await self._read(self._cluster.next_node(), note)
 
     async def verify(self) -> tuple[int, int]:
         """Count the notes whose last value all nodes read, and those that have the new format."""
@@ -69,7 +61,7 @@ class LoadGenerator:
         if answer is None:
             return None
         if answer["text"] != self.notes[note]:
-            self._fail(f"{node.name}: {note} is {answer['text']!r}, not {self.notes[note]!r}")
+            self.failed[f"{node.name}: {note} is {answer['text']!r}, not {self.notes[note]!r}"] += 1
             return None
         return str(answer["format"])
 
@@ -82,15 +74,12 @@ class LoadGenerator:
             async with self._session.request(method, url, json=body) as response:
                 answer: dict[str, Any] = await response.json()
         except (ClientError, TimeoutError, ValueError) as error:
-            self._fail(f"{node.name}: {method} {note}: {str(error) or type(error).__name__}")
+            self.failed[f"{node.name}: {method} {note}: {str(error) or type(error).__name__}"] += 1
             return None
         if response.status != 200:
-            self._fail(f"{node.name}: {method} {note}: {answer.get('error', response.status)}")
+            self.failed[
+                f"{node.name}: {method} {note}: {answer.get('error', response.status)}"
+            ] += 1
             return None
-        self.served += 1
+        self.count(method)
         return answer
-
-    def _fail(self, reason: str) -> None:
-        self.failed += 1
-        if len(self.failures) < _FAILURES_SHOWN:
-            self.failures.append(reason)

@@ -21,8 +21,8 @@ from aiohttp import ClientSession, ClientTimeout, TCPConnector
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.errors import ExitCode
 from peerupgrade.lab.demo.agents import NEW, OLD, DemoCluster, DemoError
-from peerupgrade.lab.demo.load import LoadGenerator
-from peerupgrade.lab.demo.result import DemoResult
+from peerupgrade.lab.demo.load import NotesLoad
+from peerupgrade.lab.demo.result import DemoReport
 from peerupgrade.lab.demo.screen import DemoScreen
 from peerupgrade.lab.demo.service import member_name, member_names
 
@@ -65,14 +65,14 @@ class _Demo:
 
     def __init__(self, options: DemoOptions) -> None:
         self._options = options
-        self._result = DemoResult()
+        self._result: DemoReport
         self.code: ExitCode | None = None
         self._cluster: DemoCluster
-        self._load: LoadGenerator
+        self._load: NotesLoad
         self._screen: DemoScreen
 
     async def run(self, stack: AsyncExitStack) -> ExitCode:
-        enter, options, result = stack.enter_async_context, self._options, self._result
+        enter, options = stack.enter_async_context, self._options
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="peerupgrade-")))
         store = await enter(EmbeddedServer(home / "store"))
         for name in [name for name in os.environ if name.startswith("PEERUPGRADE_")]:
@@ -81,7 +81,8 @@ class _Demo:
         session = await enter(ClientSession(connector=connector, timeout=ClientTimeout(5.0)))
         self._cluster = cluster = DemoCluster(home, store.url, session, options.nodes)
         stack.push_async_callback(cluster.stop)
-        self._load = load = LoadGenerator(session, cluster)
+        self._result = result = DemoReport.empty(cluster)
+        self._load = load = NotesLoad(session, cluster)
         live = sys.stdout.isatty() and not options.as_json
         self._screen = DemoScreen(cluster, load, live=live)
         try:
@@ -89,8 +90,7 @@ class _Demo:
                 await self._upgrade_under_load()
         except* DemoError as errors:
             result.problems += map(str, errors.exceptions)
-        if load.failed:
-            result.problems.append(f"{load.failed} requests failed: {'; '.join(load.failures)}")
+        result.conclude(cluster, load)
         cluster.pids.append(store.pid)
         return await self._report()
 
@@ -162,23 +162,23 @@ class _Demo:
         victim.is_killed = True  # its service ends with it, so the load balancer leaves it out
         await asyncio.sleep(0.2)
         await victim.agent.kill()
-        self._result.killed = victim.name
+        self._result.killed_master = victim.name
         say(f"{victim.name}: the master ran here; its agent was killed (SIGKILL)")
         await cluster.until(
             lambda: cluster.master not in ("", *member_names(victim.name)), "another node is master"
         )
-        self._result.successor = cluster.master
+        self._result.new_master = cluster.master
         say(f"{cluster.master} is the new master; the agent of {victim.name} is started again")
         await cluster.start_agent(victim)
         victim.is_ready = victim.is_killed = False
 
     async def _report(self) -> ExitCode:
-        result, cluster, load = self._result, self._cluster, self._load
+        result = self._result
         self.code = ExitCode.FAILURE if result.problems else ExitCode.OK
         if self._options.as_json:
-            print(msgspec.json.encode(result.report(cluster, load)).decode(), flush=True)
+            print(msgspec.json.encode(result).decode(), flush=True)
         else:
-            print("\n".join(result.lines(load)), flush=True)
+            print("\n".join(result.lines()), flush=True)
         if self._options.keep:
             out = sys.stderr if self._options.as_json else sys.stdout
             print("\n".join(self._hints()), file=out, flush=True)

@@ -12,7 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from peerupgrade.lab.demo.agents import NEW, DemoCluster, DemoNode
-from peerupgrade.lab.demo.load import LoadGenerator
+from peerupgrade.lab.demo.load import NotesLoad
 from peerupgrade.lab.demo.service import member_names
 
 _HEADINGS = ("NODE", "INSTALLED", "OPERATING", "MASTER", "STATE", "SERVICE", "REQUESTS")
@@ -22,7 +22,7 @@ _BLOCKERS_SHOWN = 3
 class DemoScreen:
     """Prints the demo's progress messages and, if `live`, a table of the nodes below them."""
 
-    def __init__(self, cluster: DemoCluster, client: LoadGenerator, *, live: bool) -> None:
+    def __init__(self, cluster: DemoCluster, client: NotesLoad, *, live: bool) -> None:
         self._cluster = cluster
         self._client = client
         self._started_s = time.monotonic()
@@ -41,7 +41,7 @@ class DemoScreen:
         for node in self._cluster.nodes:
             table.add_row(*_row(node, self._cluster.master))
         client, blockers = self._client, self._cluster.blockers
-        lines = [f"\nrequests: {client.served:,} served, {client.failed} failed"]
+        lines = [f"\nrequests: {client.answers.total():,} served, {client.failed.total()} failed"]
         lines += [f"waiting: {blocker}" for blocker in blockers[:_BLOCKERS_SHOWN]]
         return Group("", table, *map(Text, lines))
 

@@ -64,12 +64,14 @@ class Bank(Platform):
         numbers = range(1 if prefix == "ann" else 2, ROWS, 2)
         old, new = [{"id": n, "holder": f"h{n}", "balance": 7} for n in numbers], []
         await until(lambda: self.servers)
-        while not self.bad:
+        while not self.load.failed:
             holder = str(uuid4())
             new.append(await self.expect(f"accounts?holder={holder}", holder=holder, balance=0))
+            yield
             for account in (random.choice(old), random.choice(new), new[-1], new[-1]):
                 account["balance"] += (amount := random.randint(1, 9))
                 await self.expect(f"accounts/{account['id']}?amount={amount}", **account)
+                yield
 
 
 @pytest.mark.asyncio

@@ -8,6 +8,7 @@ import psutil
 import pytest
 import pytest_asyncio
 
+from benchmarks.load import Load
 from peerupgrade import ConflictError, DataError, RefusedError, UnavailableError
 from peerupgrade.core.raising.repartition import ChangePartitions
 from tests.runtime.collections.conftest import Cluster, register_2
@@ -62,10 +63,6 @@ class Writer:
                     await self.notes.put(key, "lost", expect=stamp)
         self.known[key] = self.count
 
-    async def run(self, stop):
-        while not stop.is_set():
-            await self.act()
-
 
 async def test_partitions_on_one_server_share_a_few_connections(cluster):
     async def put(key):
@@ -92,13 +89,11 @@ async def test_programs_notice_nothing_when_the_number_of_partitions_changes(clu
     writers = [Writer(one, KEYS[at::3], at) for at, one in enumerate(notes)]
     for number in range(2000):
         await notes[0].put(f"old {number}", number)
-    stop = asyncio.Event()
-    running = [asyncio.create_task(writer.run(stop)) for writer in writers]
-    for partitions in (4, 7, 1, 2):
-        await repartition(cluster.nodes["b"], partitions)
-        await asyncio.sleep(0.2)
-    stop.set()
-    await asyncio.gather(*running)
+    async with Load(pause_s=0).clients(*(writer.act for writer in writers), finish=True) as load:
+        for partitions in (4, 7, 1, 2):
+            await repartition(cluster.nodes["b"], partitions)
+            await asyncio.sleep(0.2)
+    assert load.failed == {}
     assert min(writer.count for writer in writers) > 20
     expected = {key: value for writer in writers for key, value in writer.known.items() if value}
     expected |= {f"old {number}": number for number in range(2000)}
