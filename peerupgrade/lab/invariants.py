@@ -445,13 +445,6 @@ def has_good_release(
     return None
 
 
-def task_has_run(node_id: str, rollout: Rollout, *, has_run: bool) -> str | None:
-    """Check that a finished task has run on a node that was not skipped (S32)."""
-    if has_run:
-        return None
-    return f"S32: the task {rollout.task!r} is over, and {node_id} has not run it"
-
-
 def older_version_is_safe(before: ClusterRecord, turn: Turn) -> str | None:
     """Check that a downgrade gives a turn only after all nodes have switched back (S33)."""
     if before.downgraded_from is None:

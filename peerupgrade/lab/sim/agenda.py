@@ -31,6 +31,13 @@ class Agenda:
         """Schedule an action to run after a delay in virtual time."""
         self.at(self.now_s + delay_s, action)
 
+    def run_until(self, end_s: float, reached: Callable[[], bool] = lambda: False) -> bool:
+        """Run actions until `reached()`, or else until `end_s` and return False."""
+        while not reached():
+            if not self.run_next(end_s):
+                return False
+        return True
+
     def run_next(self, until_s: float) -> bool:
         """Run the next action due by `until_s`, or else advance to that time and return False."""
         if not self._heap or self._heap[0][0] > until_s:

@@ -17,7 +17,6 @@ from random import Random
 
 from msgspec.structs import replace
 
-from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import inputs
 from peerupgrade.core.messages.requests import ReleaseHold, SetHold
@@ -213,10 +212,7 @@ class Deploys:
         agenda = self.world.agenda
         end_s = agenda.now_s + duration_s
         while agenda.now_s < end_s and not until():
-            look_s = agenda.now_s + _LOOK_S
-            while agenda.run_next(look_s):
-                pass
-            agenda.now_s = look_s
+            self.world.run_for(_LOOK_S)
             is_lasting = self._conduct in (Conduct.STEADY, Conduct.ONLY_ERRORS)
             if not is_lasting and agenda.now_s >= self._replaced_at_s:
                 self._replace_web()
@@ -227,7 +223,7 @@ class Deploys:
     def _catch_up(self) -> None:
         """Do what each member does for its database: run a due contraction, or say why it waits."""
         world, store, due = self.world, self.world.store, self.world.release.contractions
-        seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
+        seen = world.snapshot()
         if not store.up or not is_formed(seen):
             return
         limits = contraction_limits(seen, "", due)

@@ -43,8 +43,7 @@ def _end_long_rollout(world: World) -> None:
 
     Otherwise the simulation could run out of time before its final upgrade to the newest release.
     """
-    record, now_ms = world.store.state.record, world.store.now_ms(world.agenda.now_s)
-    rollout = record.rollout if record is not None else None
+    rollout, now_ms = world.rollout, world.store.now_ms(world.agenda.now_s)
     if rollout is None or rollout.kind.can_be_rolled_back:
         return
     if now_ms > rollout.started_at_ms + _OTHERS_MS:
@@ -59,8 +58,7 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     releases.
     """
     node, record = machine.node, world.store.state.record
-    acting = record.acting if record is not None else None
-    rollout = record.rollout if record is not None else None
+    acting, rollout = world.acting, world.rollout
     # A rollback or downgrade would remove a newly installed release again.
     returning = rollout is not None and (
         rollout.phase is RolloutPhase.ROLLING_BACK
@@ -94,8 +92,7 @@ def _is_upgrading(world: World, machine: Machine) -> bool:
 
     A node that the cluster has refused does not count, because a real one would have exited.
     """
-    record, node = world.store.state.record, machine.node
-    rollout = record.rollout if record is not None else None
+    rollout, node = world.rollout, machine.node
     if rollout is None or node is None or node.membership.state is NodeState.REFUSED:
         return False
     return rollout.turn_of(machine.name) is not None

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.messages.inputs import Stop
 from peerupgrade.core.messages.replies import Done, Refused
 from peerupgrade.core.messages.requests import ReturnSlot, SlotOutcome, TakeSlot
@@ -51,11 +50,9 @@ class Orchestrator:
     def _later(self, action: Callable[[], None]) -> None:
         if self.rng.random() < _DEATHS:
             self.alive = False
-        self.world.agenda.after(self.rng.uniform(*_ACTION_S), lambda: self._continue(action))
-
-    def _continue(self, action: Callable[[], None]) -> None:
-        if self.alive:
-            action()
+        self.world.agenda.after(
+            self.rng.uniform(*_ACTION_S), lambda: action() if self.alive else None
+        )
 
     def _ask(self) -> None:
         machines = [m for m in self.world.machines.values() if self._may_upgrade(m)]
@@ -71,21 +68,20 @@ class Orchestrator:
     def _is_given(self, machine: Machine) -> bool:
         if not self.world.store.up:
             return False
-        store = self.world.store
-        seen = snapshot(store.state, store.now_ms(self.world.agenda.now_s), store.identity)
         try:
-            request = with_budget_left(seen, TakeSlot(machine.name, self.name, BUDGET))
+            request = with_budget_left(
+                self.world.snapshot(), TakeSlot(machine.name, self.name, BUDGET)
+            )
         except RefusedError:
             return False
         return isinstance(self.world.execute(request, self.name), Done)
 
     def _may_upgrade(self, machine: Machine) -> bool:
-        record = self.world.store.state.record
         named = self.world.machines.get(machine.name) is machine  # and no impostor
-        if machine.node is None or not named or record is None or record.acting is None:
+        if machine.node is None or not named:
             return False
         installed = self.world.versions[machine.version]
-        return installed == record.acting and machine.version + 1 < len(self.world.versions)
+        return installed == self.world.acting and machine.version + 1 < len(self.world.versions)
 
     def _take_down(self, machine: Machine) -> None:
         """Stop a node and upgrade it, if the script still has its slot.

@@ -62,7 +62,7 @@ class Outages(Script):
         self._form()
         upgraded = self._machines[: rng.choice((0, 0, 1, world.config.nodes))]
         self._upgrade_and_die(upgraded, rng.choice(self._machines))
-        of_store = (self._fail_store, self._cut_power, self._reboot_everything)
+        of_store = (partial(self._outage, []), self._cut_power, self._reboot_everything)
         of_hosts = (self._reboot, self._restart, self._restart, self._join)
         for fault in (rng.choice(of_store), *rng.choices(of_store + of_hosts * 2, k=3)):
             serving = list(filter(self._serves, self._machines))
@@ -129,9 +129,6 @@ class Outages(Script):
             self._restarted.clear()
         world.network.resubscribe(*self._machines)
 
-    def _fail_store(self) -> None:
-        self._outage([])
-
     def _cut_power(self) -> None:
         living = self._living
         for machine in living:
@@ -157,7 +154,7 @@ class Outages(Script):
 
     def _stop(self, machine: Machine) -> None:
         self._restarted.discard(machine)
-        if machine.node is not None and machine.node.membership.operating is not None:
+        if machine.node is not None and machine.membership.operating is not None:
             self._restarted.add(machine)
         self.world.feed(machine, SetAway(True))  # as a real node does, for its last requests
         self._wait(self._rng.choice((0.0, 0.1)))
@@ -175,7 +172,7 @@ class Outages(Script):
         world = world or self.world
         if machine.node is None or not machine.has_program:
             return world.programs.serves(machine)
-        return serving_behaviour(machine.node.membership, world.clock_s(machine)) is not None
+        return serving_behaviour(machine.membership, world.clock_s(machine)) is not None
 
     def _serves_without_store(self, machine: Machine) -> bool:
         trial = Hosts(self.world.config, Random(0), lambda *_: None)
@@ -183,8 +180,7 @@ class Outages(Script):
         name, disk = machine.name, self._disks[machine]
         trial.machines[name] = twin = Machine(name, machine.version, machine.has_program, disk=disk)
         trial.start(twin)
-        while trial.agenda.run_next(_SOON_S):
-            pass
+        trial.run_for(_SOON_S)
         return self._serves(twin, trial)
 
     def _check(self) -> None:
@@ -216,7 +212,6 @@ class Outages(Script):
 
         A raise that has begun can be withdrawn, unless the store may have lost its end.
         """
-        assert machine.node is not None
         oldest = self._record.acting if self.world.store.verified_record else self._record.floor
         is_too_old = oldest is not None and self.world.versions[machine.version] < oldest
-        return is_too_old or machine.node.membership.rule == Rule.OTHER_GENERATION
+        return is_too_old or machine.membership.rule == Rule.OTHER_GENERATION

@@ -163,7 +163,7 @@ class SimStore:
 
     def restart(self) -> None:
         """Restart the simulated server as a new process, without losing any data."""
-        self._new_process()
+        self.rename()
         self.up = True
 
     def rename(self) -> None:
@@ -172,14 +172,14 @@ class SimStore:
         The identity stands for Redis's replication id. Nodes take its change as a sign that writes
         may have been lost.
         """
-        self._new_process()
+        self.process += 1
+        self._identify()
 
     def lose(self) -> None:
         """Fail over to the replica, or restart uncleanly, losing the last writes either way."""
-        self._new_process()
+        self.restart()
         self.state = self.copy.copy()
         self._lose_receipts()
-        self.up = True
 
     def abandon(self, now_s: float, lag_s: float = REPLICA_LAG_S) -> SimStore:
         """Fail over to the replica, and return the old primary, which writes on for `lag_s`."""
@@ -208,10 +208,6 @@ class SimStore:
         self.unnoticed |= {Receipt(old.renamed_ms, number, at_ms) for number, at_ms in lost}
         self._identify()
 
-    def _new_process(self) -> None:
-        self.process += 1
-        self._identify()
-
     def _identify(self) -> None:
         self.identity = self.ledger.identity if self.is_anonymous else f"process{self.process}"
 
@@ -219,11 +215,7 @@ class SimStore:
 def _not_durable(request: requests.ServerRequest, reply: Done | Claimed | Imported) -> Reply:
     if isinstance(request, _Promise):
         return Failed("the replicas have not confirmed it")  # mutant: R23
-    if isinstance(reply, Imported):
-        return Imported(durable=False)
-    if isinstance(reply, Claimed):
-        return Claimed(reply.epoch, reply.view, durable=False)
-    return Done(reply.view, durable=False)
+    return replace(reply, durable=False)
 
 
 @dataclass(slots=True)

@@ -139,12 +139,12 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
     names, rng = [f"n{index}" for index in range(nodes)], child(seed, "liveness")
     older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _MIXED else ())
     config = replace(config, prepares=prepares, checks_in=checks_in, older=older)
-    config = replace(config, anonymous=checks_in and _is_anonymous(seed))
-    if _is_platform(seed):
+    config = replace(config, anonymous=checks_in and _is_among(seed, _ANONYMOUS))
+    if _is_among(seed, _PLATFORMS):
         config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
-    elif _is_about_takeovers(seed):
+    elif _is_among(seed, _TAKEOVERS):
         config = replace(config, takes_over=True)
-    elif checks_in and _is_about_liveness(seed):
+    elif checks_in and _is_among(seed, _LIVENESS):
         gossip_s, blocked = rng.choice(((0.0, 0), (0.5, 0), (0.5, 1), (0.5, nodes)))
         config = replace(
             config, gossip_s=gossip_s, gossip_blocked=frozenset(rng.sample(names, blocked))
@@ -152,24 +152,9 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
     return config if writes else replace(config, before=(), migrations=())
 
 
-def _is_platform(seed: int) -> bool:
-    return seed % _PLATFORMS[0] == _PLATFORMS[1]
-
-
-def _is_anonymous(seed: int) -> bool:
-    return seed % _ANONYMOUS[0] == _ANONYMOUS[1]
-
-
-def _is_about_takeovers(seed: int) -> bool:
-    return seed % _TAKEOVERS[0] == _TAKEOVERS[1]
-
-
-def _is_about_liveness(seed: int) -> bool:
-    return seed % _LIVENESS[0] == _LIVENESS[1]
-
-
-def _is_about_rare_decisions(seed: int) -> bool:
-    return seed % _RARE_DECISIONS[0] == _RARE_DECISIONS[1]
+def _is_among(seed: int, seeds: tuple[int, int]) -> bool:
+    divisor, remainder = seeds
+    return seed % divisor == remainder
 
 
 def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
@@ -200,10 +185,10 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
         for number, (kind, at_s, subject) in enumerate(drawn)
     ]
     plan += list(_draw_later_faults(seed, len(plan)))
-    if checks_in and _is_anonymous(seed):
+    if checks_in and _is_among(seed, _ANONYMOUS):
         times_s = [rng.uniform(1.0, FAULTS_S) for _ in range(rng.randint(1, _TIMES_MAX))]
         plan += _at_times(HIDDEN_FAILOVER, times_s, len(plan), rng)
-    if _is_platform(seed):
+    if _is_among(seed, _PLATFORMS):
         kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
         if checks_in and (arming := child(seed, RARE_ARMED)).random() < _ARMS_BAKES:
             last = len(plan) + len(_PUT_BACK_S)
@@ -211,13 +196,13 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
         if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:
             return kept + _at_times(CRASH_LOOP, (rng.uniform(*_CRASH_LOOP_S),), len(plan), rng)
         return kept + _at_times(PUT_BACK_IN_BAKE, _PUT_BACK_S, len(plan), rng)
-    if _is_about_takeovers(seed):
+    if _is_among(seed, _TAKEOVERS):
         return _only(_TAKEOVER_FAULTS, plan) + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
-    if checks_in and _is_about_liveness(seed):
+    if checks_in and _is_among(seed, _LIVENESS):
         kept = _only(_LIVENESS_FAULTS, plan)
         fault = _at_times(rng.choice((LOST, CUT_OFF)), (rng.uniform(6.0, 20.0),), len(plan), rng)
         return kept + fault + _at_times(SLOW_ROLLOUT, _SLOW_ROLLOUT_S, len(plan) + 1, rng)
-    if checks_in and _is_about_rare_decisions(seed):
+    if checks_in and _is_among(seed, _RARE_DECISIONS):
         return _only(_RARE_DECISION_FAULTS, plan) + [
             Happening(number, kind, at_s, rng.getrandbits(64))
             for number, (kind, at_s) in enumerate(_AIMED_S.items(), len(plan))
@@ -267,8 +252,7 @@ class Director:
         for happening in self.plan:
             agenda.at(happening.at_s, partial(self._happen, happening))
         self._sync(Random(self.world.rng.getrandbits(64)))
-        while agenda.run_next(FAULTS_S):
-            pass
+        agenda.run_until(FAULTS_S)
 
     def _happen(self, happening: Happening) -> None:
         world = self.world
@@ -281,9 +265,8 @@ class Director:
             case "node upgraded":
                 done = self._upgrade(happening.subject)
             case kind:
-                if world.tracing:
-                    world.narrate(f"fault: {kind}")
-                done = FAULTS[kind](Injection(world, Random(happening.seed)))
+                world.narrate(f"fault: {kind}")
+                done = FAULTS[kind](Injection(world, Random(happening.seed))) is not False
         if done:
             self.fired[happening.kind] += 1
             self.happened.append(happening)
@@ -291,9 +274,7 @@ class Director:
     def _upgrade(self, name: str) -> bool:
         """Restart a machine with the second release; return False if it is gone or has that."""
         machines = self.world.machines.values()
-        machine = next(
-            (candidate for candidate in machines if candidate.place.partition("-")[0] == name), None
-        )
+        machine = next((one for one in machines if one.place.partition("-")[0] == name), None)
         newer = self.world.config.first_version + 1
         if machine is None or machine.version >= newer:
             return False

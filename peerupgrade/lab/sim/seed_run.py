@@ -203,18 +203,16 @@ def _converge(world: World) -> str:
     extension_s = 2 * STEADY_S
     next_help_s = world.agenda.now_s + _ALONE_S
     while world.agenda.now_s < deadline_s:
-        until_s = min(next_help_s, deadline_s)
-        while world.agenda.run_next(until_s):
-            pass
+        world.agenda.run_until(min(next_help_s, deadline_s))
         if _has_converged(world):
             return ""
         help_out(world)
         next_help_s += _HELP_EVERY_S
         if world.sprung.total() > sprung:
             deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
-        record = world.store.state.record
-        rolls_back = record is not None and record.rollout is not None and record.rollout.rollback
-        if world.agenda.now_s >= deadline_s and (rolls_back or _has_crashed_program(world)):
+        has_crashed = any(one.node and one.node.prober.exits for one in world.machines.values())
+        rolls_back = world.rollout is not None and world.rollout.rollback
+        if world.agenda.now_s >= deadline_s and (rolls_back or has_crashed):
             deadline_s, extension_s = deadline_s + extension_s, 0.0
     for machine in world.machines.values():
         membership = machine.node.membership if machine.node else None
@@ -224,11 +222,6 @@ def _converge(world: World) -> str:
     awaited = ", ".join(sorted({str(blocker.code) for blocker in blockers})) or "nothing named"
     reasons = "; ".join(blocker.evidence for blocker in blockers)
     return f"L1, waiting for {awaited}: not converged after {heal_s:.0f} s. {reasons}".rstrip()
-
-
-def _has_crashed_program(world: World) -> bool:
-    nodes = [machine.node for machine in world.machines.values() if machine.node is not None]
-    return any(node.prober.exits for node in nodes)
 
 
 def _has_converged(world: World) -> bool:

@@ -11,13 +11,10 @@ _REPORTED = ("admitted", "attached", "master", "lost mastership", "callback fail
 
 def of_effect(name: str, effect: Operate | Emit) -> str:
     """Describe a node's switch or logged event for a simulation's summary; "" if it is routine."""
-    match effect:
-        case Operate(version, reason):
-            return f"{name} operates at {version}" if version else f"{name} suspends: {reason}"
-        case Emit(event, detail) if event in _REPORTED:
-            return f"{name} {event}: {detail}"
-        case Emit():
-            return ""
+    if isinstance(effect, Emit):
+        return f"{name} {effect.event}: {effect.detail}" if effect.event in _REPORTED else ""
+    does = f"operates at {effect.version}" if effect.version else f"suspends: {effect.reason}"
+    return f"{name} {does}"
 
 
 def outcome(request: requests.Request, reply: Reply) -> str:

@@ -8,7 +8,6 @@ that its error names. Then the node must serve.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from random import Random
 
@@ -44,12 +43,10 @@ class WayBack:
     def observe(self, world: Kernel, what: Observed) -> None:
         """Pass an event on to the checker, and keep a copy of the store if a raise is under way."""
         self.checker.observe(world, what)
-        match what:
-            case StoreServed(store, Commit(), Done()) if store is world.store:
-                if _is_unused(store.state):
-                    self.moments.append((world.agenda.now_s, store.clone()))
-            case _:
-                pass
+        if isinstance(what, StoreServed) and what.store is world.store:
+            is_commit = isinstance(what.request, Commit) and isinstance(what.reply, Done)
+            if is_commit and _is_unused(world.store.state):
+                self.moments.append((world.agenda.now_s, world.store.clone()))
 
     def check(self, config: WorldConfig, rng: Random, tried: int = _TRIED) -> None:
         """Go back to the previous release from some moments, or raise `ViolationError`."""
@@ -88,23 +85,21 @@ def _return(world: World) -> str:
     assert has_formed(record)
     previous = record.data
     machine = _start(world, "previous", previous)
-    assert machine.node is not None
-    if machine.node.membership.rule == Rule.INSTALLED_BELOW_ACTING:
+    if machine.membership.rule == Rule.INSTALLED_BELOW_ACTING:
         world.kill(machine)
-        _run(world, lambda: False)  # the leases end before an operator reads the error
+        world.run_for(_PATIENCE_S)  # the leases end before an operator reads the error
         if not world.command(RequestDowngrade(previous, "operator")):
             return f"the downgrade to {previous} is refused"
         # The command brings its own master, and stays until the downgrade is confirmed.
         temporary_master = _start(world, "command", record.acting, observes=True)
         state = world.store.state
-        _run(
-            world,
+        world.run_for(
+            _PATIENCE_S,
             lambda: not (state.record and (state.record.downgrade or state.record.downgraded_from)),
         )
         world.feed(temporary_master, Stop(leave=True))
         machine = _start(world, "again", previous)
-    assert machine.node is not None
-    membership = machine.node.membership
+    membership = machine.membership
     return "" if membership.operating == previous else f"{previous} stays out: {membership.reason}"
 
 
@@ -115,13 +110,6 @@ def _start(world: World, name: str, version: Version, *, observes: bool = False)
     machine.observes, machine.level = observes, record.level
     machine.has_program = not observes  # the node of a command converts no documents
     world.start(machine)
-    assert machine.node is not None
-    membership = machine.node.membership
-    _run(world, lambda: bool(membership.operating or membership.refusal))
+    membership = machine.membership
+    world.run_for(_PATIENCE_S, lambda: bool(membership.operating or membership.refusal))
     return machine
-
-
-def _run(world: World, until: Callable[[], bool]) -> None:
-    end_s = world.agenda.now_s + _PATIENCE_S
-    while not until() and world.agenda.run_next(end_s):
-        pass

@@ -6,14 +6,13 @@ such as requests and writes to disk, and feeds the results back to them in virtu
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
 from msgspec.structs import replace
 
-from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.gossip.machine import GossipConfig
 from peerupgrade.core.membership.config import NodeConfig
@@ -28,7 +27,7 @@ from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.errors import RefusedError, UnknownMemberError
 from peerupgrade.lab.sim.job_runner import JobRunner
 from peerupgrade.lab.sim.machines.application import COLLECTION, SimApplication, formats
-from peerupgrade.lab.sim.machines.hook_runner import HookRunner, registered
+from peerupgrade.lab.sim.machines.hook_runner import HookRun, registered
 from peerupgrade.lab.sim.machines.kernel import Kernel
 from peerupgrade.lab.sim.machines.machine import GuardedOperations, Machine
 from peerupgrade.lab.sim.machines.network import Network
@@ -52,7 +51,7 @@ class World(Kernel):
 
     network: Network = field(init=False)
     application: SimApplication = field(init=False)
-    hooks: HookRunner = field(init=False)
+    hook_rng: Random = field(init=False)
     jobs: JobRunner = field(init=False)
     steps: StepRunner = field(init=False)
     programs: ProgramRunner = field(init=False)
@@ -62,7 +61,7 @@ class World(Kernel):
         Kernel.__post_init__(self)
         self.network = Network(self, self.rng)
         self.application = SimApplication(self, self.network, Random(self.rng.getrandbits(64)))
-        self.hooks = HookRunner(self, self.network, Random(self.rng.getrandbits(64)))
+        self.hook_rng = Random(self.rng.getrandbits(64))
         self.jobs = JobRunner(self)
         self.steps = StepRunner(self, Random(self.rng.getrandbits(64)))
         drawn = self.rng.getstate()
@@ -131,8 +130,7 @@ class World(Kernel):
             checks=self.config.checks,
             gossiping=GossipConfig(machine.place, interval_s=gossip_s) if gossip_s else None,
         )
-        if self.tracing:
-            self.narrate(f"{machine.name} starts with {config.installed}")
+        self.narrate(f"{machine.name} starts with {config.installed}")
         self.expect_report(machine)
         self.observe(self, NodeStarted(machine))
         machine.operations = GuardedOperations()
@@ -157,8 +155,9 @@ class World(Kernel):
         # A new dictionary, because the caller may be iterating over the machines.
         self.machines = {other.name: other for other in self.machines.values()}
 
-    def perform(self, machine: Machine, effect: effects.Effect) -> None:
+    def perform(self, machine: Machine, effect: effects.Effect) -> None:  # noqa: C901, PLR0912, PLR0915
         """Carry out an action that a node's core has asked for, such as a write to disk."""
+        # With a single match, the type checker notices an effect that has no case.
         match effect:
             case effects.CallStore():
                 self.network.call_store(machine, effect)
@@ -169,26 +168,37 @@ class World(Kernel):
             case effects.Stopped():
                 self.if_alive_after(machine, 0.0, partial(self.kill, machine))
             case effects.WatchMembers(on):
-                self._watch_members(machine, on=on)
+                machine.watching = on
+                if on:
+                    self.network.subscribe(machine, members=True)
             case effects.Persist():
                 self._persist(machine, effect)
-            case (
-                effects.Switch()
-                | effects.Drain()
-                | effects.RunHooks()
-                | effects.StopHooks()
-                | effects.RunMasterJobs()
-                | effects.StopMasterJobs()
-                | effects.ConvertDocuments()
-            ):
-                self._in_application(machine, effect)
-            case (
-                effects.RunTurnStep()
-                | effects.StopTurnStep()
-                | effects.RunProbes()
-                | effects.MeasureChecks()
-            ):
-                self._on_machine(machine, effect)
+            case effects.Switch():
+                self._switch(machine, effect)
+            case effects.Drain():
+                self.application.drain(machine, effect)
+            case effects.RunHooks():
+                HookRun(self, self.network, self.hook_rng, machine, effect).begin()
+            case effects.StopHooks():
+                pass  # the worst that an application can do is to continue
+            case effects.RunMasterJobs():
+                self.jobs.begin(machine, effect.epoch)
+            case effects.StopMasterJobs():
+                self.jobs.cancel(machine)
+            case effects.ConvertDocuments():
+                self.application.convert(machine, effect)
+            case effects.RunTurnStep():
+                self.steps.begin(machine, effect)
+            case effects.StopTurnStep():
+                self.steps.stop(machine)
+            case effects.RunProbes(call):
+                probed = inputs.Probed(call, self.why_unhealthy(machine))
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
+            case effects.MeasureChecks():
+                sample = Sample(float(self.versions[machine.version] == self.bad_release))
+                samples = {check.name: sample for check in self.config.checks}
+                measured = inputs.ChecksMeasured(effect.call, samples)
+                self.feed_later(machine, self.rng.uniform(*_PROBE_S), measured)
             case effects.SendPacket():
                 self.network.send_packet(machine, effect)
             case effects.SendToMaster(message):
@@ -204,60 +214,6 @@ class World(Kernel):
             self.programs.update(machine, runs=effect.version is not None)
         elif effect.event is EventName.UNCONFIRMED:
             self.programs.update(machine, runs=True)
-
-    def _in_application(
-        self,
-        machine: Machine,
-        effect: effects.Switch
-        | effects.Drain
-        | effects.RunHooks
-        | effects.StopHooks
-        | effects.RunMasterJobs
-        | effects.StopMasterJobs
-        | effects.ConvertDocuments,
-    ) -> None:
-        match effect:
-            case effects.Switch():
-                self._switch(machine, effect)
-            case effects.Drain():
-                self.application.drain(machine, effect)
-            case effects.RunHooks():
-                self.hooks.begin(machine, effect)
-            case effects.StopHooks():
-                pass  # the worst that an application can do is to continue
-            case effects.RunMasterJobs():
-                self.jobs.begin(machine, effect.epoch)
-            case effects.StopMasterJobs():
-                self.jobs.cancel(machine)
-            case effects.ConvertDocuments():
-                self.application.convert(machine, effect)
-
-    def _on_machine(
-        self,
-        machine: Machine,
-        effect: effects.RunTurnStep
-        | effects.StopTurnStep
-        | effects.RunProbes
-        | effects.MeasureChecks,
-    ) -> None:
-        match effect:
-            case effects.RunTurnStep():
-                self.steps.begin(machine, effect)
-            case effects.StopTurnStep():
-                self.steps.stop(machine)
-            case effects.RunProbes(call):
-                probed = inputs.Probed(call, self.why_unhealthy(machine))
-                self.feed_later(machine, self.rng.uniform(*_PROBE_S), probed)
-            case effects.MeasureChecks():
-                sample = Sample(float(self.versions[machine.version] == self.bad_release))
-                samples = {check.name: sample for check in self.config.checks}
-                measured = inputs.ChecksMeasured(effect.call, samples)
-                self.feed_later(machine, self.rng.uniform(*_PROBE_S), measured)
-
-    def _watch_members(self, machine: Machine, *, on: bool) -> None:
-        machine.watching = on
-        if on:
-            self.network.subscribe(machine, members=True)
 
     def _set_timer(self, machine: Machine, effect: effects.SetTimer) -> None:
         machine.timers[effect.timer] = effect.token
@@ -325,12 +281,10 @@ class World(Kernel):
 
     def command(self, command: OperatorCommand) -> bool:
         """Run an operator's command, such as starting a rollout; return False if it is refused."""
-        store = self.store
-        if not store.up or store.state.record is None:
+        if not self.store.up or self.store.state.record is None:
             return False
-        seen = snapshot(store.state, store.now_ms(self.agenda.now_s), store.identity)
         try:
-            request = apply_command(seen, command)
+            request = apply_command(self.snapshot(), command)
         except (RefusedError, UnknownMemberError):
             return False
         return isinstance(self.execute(request, "operator"), Done)
@@ -368,11 +322,10 @@ class World(Kernel):
             machine.install_ends = None
             machine.disk_full = machine.codec_fails = machine.unhealthy = False
             link = machine.link
-            if link.times_out:
-                link.cut_until_s = self.agenda.now_s
+            link.end_delay(self.agenda.now_s)
             link.requests_cut = link.answers_cut = link.locks_cut = False
             link.bus_cut = link.bus_reorders = link.mute = link.deaf = False
-            link.delay_s, link.abandoned = 0.0, None
+            link.abandoned = None
             self.network.resubscribe(machine)
 
     # --- what an operator finds at the machines ---------------------------------------------------
@@ -409,8 +362,6 @@ class World(Kernel):
         machine.spoiled = None
         self.restart(machine, self.config.versions.index(version))
 
-    def run_for(self, duration_s: float) -> None:
-        """Let time pass."""
-        until_s = self.agenda.now_s + duration_s
-        while self.agenda.run_next(until_s):
-            pass
+    def run_for(self, duration_s: float, until: Callable[[], bool] = lambda: False) -> bool:
+        """Let time pass; return True as soon as `until()` is."""
+        return self.agenda.run_until(self.agenda.now_s + duration_s, until)

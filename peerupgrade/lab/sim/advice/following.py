@@ -252,8 +252,7 @@ class Following:
 
     def _check_last(self, machine: Machine) -> None:
         """Judge the loss of the last host that serves. Its release may break the others."""
-        world, record = self.world, self.world.store.state.record
-        rollout = record.rollout if record is not None else None
+        world, rollout = self.world, self.world.rollout
         budget = rollout.strategy.budget if rollout and Act.CHANGE not in self._blamed else 0
         # The operator's own budget may allow it.
         is_chosen = rollout and (len(rollout.turns) > 1 or budget >= len(world.store.state.members))

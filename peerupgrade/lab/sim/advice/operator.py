@@ -24,7 +24,6 @@ from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Done, Failed, Reply, Resolved, SnapshotRead
 from peerupgrade.core.model.good_release import is_given_up
 from peerupgrade.core.model.holds import Hold
-from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
@@ -232,17 +231,13 @@ class Operator:
             if following.act != Act.RESUME or self._pause() == pause:
                 self.follow(source, following, has_waited=before.act == Act.WAIT)
 
-    def _rollout(self) -> Rollout | None:
-        record = self.world.store.state.record
-        return record.rollout if record is not None else None
-
     def _pause(self) -> Hold | None:
-        return rollout.pause if (rollout := self._rollout()) else None
+        return rollout.pause if (rollout := self.world.rollout) else None
 
     def _awaits_end(self) -> bool:
         """Wait a while, and return whether the rollout has ended, or else needs more advice."""
         self.world.run_for(_REPAIR_S)
-        return self._rollout() is None
+        return self.world.rollout is None
 
     def order(self, command: OperatorCommand) -> None:
         """Give a command, and raise its refusal."""

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.messages import requests
-from peerupgrade.core.messages.effects import Emit, Operate, PersistedState
+from peerupgrade.core.messages.effects import Emit, Operate
 from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookPhase, Job
@@ -73,9 +73,7 @@ class Checker:
     # Some node is exempt from checks, because the store forgot it and it cannot know that.
     _exempts: bool = False
     # What was last seen of each process.
-    _seen: dict[int, tuple[NodeConfig, Version | None, PersistedState, Version | None]] = field(
-        default_factory=dict
-    )
+    _seen: dict[int, tuple[NodeConfig, object]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.holds = HoldCheck(self.coverage)
@@ -131,7 +129,9 @@ class Checker:
         reachable = [node for node in everyone if not self.registrations.is_cut_off(world, node)]
         excluded = self.registrations.must_not_operate(world.agenda.now_s)
         self._exempts = len(reachable) < len(everyone) or excluded != self.registrations.excluded
-        unreported = _unreported_starts(world)
+        # These run an older release than the store knows of.
+        older = (one for one in world.machines.values() if one.older_unreported and one.node)
+        unreported = {machine.membership.persisted_state.token for machine in older}
         reported = [node for node in reachable if node.start[0] not in unreported]
         record = store.verified_record
         check_moment(record, everyone, reachable, reported, excluded)
@@ -163,21 +163,11 @@ class Checker:
     def _has_changed(self, node: NodeCore) -> bool:
         """True if a node's versions or identity have changed since the last call for that node."""
         membership = node.membership
-        config, operating = membership.config, membership.operating
-        persisted, provisional = membership.persisted_state, membership.provisional
-        seen = self._seen.get(id(node))
-        if (
-            seen
-            and seen[0] is config
-            and seen[1] is operating
-            and seen[2] is persisted
-            and seen[3] is provisional
-        ):
-            return False
-        self._seen[id(node)] = (config, operating, persisted, provisional)
-        if seen is None or seen[0] is not config or (seen[1], seen[3]) != (operating, provisional):
-            return True
-        return (seen[2].token, seen[2].incarnation) != (persisted.token, persisted.incarnation)
+        token = membership.persisted_state.token
+        facts = (membership.operating, membership.provisional, token, membership.incarnation)
+        config, known = self._seen.get(id(node), (None, None))
+        self._seen[id(node)] = (membership.config, facts)
+        return config is not membership.config or known != facts
 
     # --- what nodes do ----------------------------------------------------------------------------
 
@@ -200,8 +190,7 @@ class Checker:
             self.coverage.note("S28")
 
     def _runs_unconfirmed(self, world: Kernel, machine: Machine) -> None:
-        assert machine.node is not None
-        membership, record = machine.node.membership, world.store.verified_record
+        membership, record = machine.membership, world.store.verified_record
         is_known = machine in self.registrations.known_machines(world)
         require(
             invariants.runs_as_member(
@@ -231,8 +220,7 @@ class Checker:
         for machine in world.machines.values():
             world.expect_report(machine)
         highest = max((node.version for node in world.operating()), default=None)
-        acting = store.state.record.acting if store.state.record is not None else None
-        if highest is not None and (acting is None or acting < highest):
+        if highest is not None and (world.acting is None or world.acting < highest):
             self.coverage.note("S10")
 
     def _store_served(self, world: Kernel, served: observed.StoreServed) -> None:
@@ -297,13 +285,13 @@ class Checker:
         if before is not None:
             self._check_freeze(world, store, before, record)
         lowest = min((member.installed for member in store.state.members.values()), default=None)
-        if record.rollout_holds_raise and record.acting and lowest and lowest > record.acting:
+        could_rise = record.acting and lowest and lowest > record.acting
+        if could_rise and record.rollout_holds_raise:
             self.coverage.note("S21")
-        if kind == DecisionKind.TURN_ENDED and record.acting and lowest and lowest > record.acting:
+        if could_rise and kind == DecisionKind.TURN_ENDED:
             self.coverage.note("S36")
         if before is not None and record.downgrades > before.downgrades:
             self.coverage.note("S2")
-            self.holds.downgraded(record)
         was = before.acting if before is not None else None
         if was is not None and record.acting is not None and record.acting > was:
             self._raised(world, store, record.acting)
@@ -397,7 +385,7 @@ class Checker:
                 if not _is_replaced(world, machine, member):
                     stopped[machine.name] = world.versions[machine.version]
                 continue
-            membership = machine.node.membership  # a start that has not been admitted is unknown
+            membership = machine.membership  # a start that has not been admitted is unknown
             if member is None or membership.incarnation == member.incarnation:
                 running[machine.name] = membership.config.installed
         require(
@@ -418,7 +406,7 @@ class Checker:
                 continue
             if store is not (machine.link.abandoned or world.store):
                 continue  # it reports to the other primary of a split store
-            membership = machine.node.membership
+            membership = machine.membership
             start = (membership.persisted_state.token, membership.incarnation)
             if start != (member.token, member.incarnation):
                 continue
@@ -450,7 +438,7 @@ class Checker:
         """Check that the store's layout is as new as any that a serving member has saved (S29)."""
         members = world.store.state.members
         for machine in world.machines.values():
-            membership = machine.node.membership if machine.node is not None else None
+            membership = machine.membership if machine.node is not None else None
             member = members.get(machine.name)
             if member is None or membership is None or membership.incarnation != member.incarnation:
                 continue
@@ -478,12 +466,3 @@ def _is_replaced(world: Kernel, machine: Machine, member: Member | None) -> bool
     others = (other for other in world.machines.values() if other is not machine)
     copies = {other.disk.token for other in others if other.name == machine.name}
     return member is not None and member.token in copies | machine.removed_copies
-
-
-def _unreported_starts(world: Kernel) -> set[str]:
-    """Return the tokens of running nodes with an older release than the store knows of."""
-    return {
-        machine.node.membership.persisted_state.token
-        for machine in world.machines.values()
-        if machine.older_unreported and machine.node is not None
-    }

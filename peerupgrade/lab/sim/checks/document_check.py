@@ -32,7 +32,6 @@ class DocumentCheck:
     Each simulated write carries a unique number, by which it is recognized later.
 
     Attributes:
-        newest: For each key, the number of the newest write that the store acknowledged.
         written: For each key, the numbers of all writes since the store last lost writes; None
             stands for a deletion.
         losses: How often writes were lost.
@@ -46,7 +45,6 @@ class DocumentCheck:
             older acting version.
     """
 
-    newest: dict[str, int] = field(default_factory=dict)
     written: dict[str, list[int | None]] = field(default_factory=dict)
     losses: int = 0
     judged: dict[str, StoredDocument] = field(default_factory=dict)
@@ -63,11 +61,8 @@ class DocumentCheck:
         match request, reply:
             case Write(changes=changes), Written():
                 for change in changes:
-                    key, number = change.key, None
-                    if isinstance(change, Put):
-                        number = self.newest[key] = _number(_documents(stores)[key])
-                    else:
-                        self.newest.pop(key, None)
+                    key = change.key
+                    number = _number(_documents(stores)[key]) if isinstance(change, Put) else None
                     self.written.setdefault(key, [None]).append(number)
                 return None
             case Write(), Stale():
@@ -79,8 +74,7 @@ class DocumentCheck:
 
     def writes_lost(self, stores: Sequence[SimStore]) -> None:
         """After the store has lost writes, expect only the documents that it still has."""
-        self.newest = {key: _number(document) for key, document in _documents(stores).items()}
-        self.written = {key: [number] for key, number in self.newest.items()}
+        self.written = {key: [_number(document)] for key, document in _documents(stores).items()}
         self.judged.clear()
         self.losses += 1
 
@@ -127,8 +121,8 @@ class DocumentCheck:
         if lasting:
             yield invariants.no_older_document(data, formats)
             yield invariants.documents_readable(formats - self.foreign, operating)
-        for key in self.newest.keys() - documents.keys():
-            yield invariants.no_write_lost(key, None, self.newest[key])
+        for key in self.written.keys() - documents.keys():
+            yield invariants.no_write_lost(key, None, self.written[key][-1])
         for key, document in documents.items():
             if self.judged.get(key) is document:
                 continue
@@ -137,7 +131,9 @@ class DocumentCheck:
             yield invariants.converted_once(
                 key, list(map(parse_version, had)), parse_version(document.format)
             )
-            yield invariants.no_write_lost(key, _number(document), self.newest.get(key))
+            yield invariants.no_write_lost(
+                key, _number(document), self.written.get(key, [None])[-1]
+            )
 
 
 def _documents(stores: Sequence[SimStore]) -> Mapping[str, StoredDocument]:

@@ -44,13 +44,11 @@ class HoldCheck:
             self.hold = None  # also when the answer says that the release may be lost
 
     def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
-        """Forget the hold if the master has ended it."""
-        if record.hold is None and before is not None and before.hold is not None:
+        """Forget the hold if the master has ended it, and remember one that a downgrade has set."""
+        if before is not None and record.downgrades > before.downgrades:
+            self.hold, self.generation = record.hold, record.generation
+        elif record.hold is None and before is not None and before.hold is not None:
             self.hold = None
-
-    def downgraded(self, record: ClusterRecord) -> None:
-        """Remember the hold that a downgrade has set."""
-        self.hold, self.generation = record.hold, record.generation
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:
         """True if the cluster `generation` has a hold at the store's time `now_ms`."""

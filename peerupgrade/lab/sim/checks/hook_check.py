@@ -18,10 +18,6 @@ from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.redis_servers import SimStore
 
 
-def _no_versions() -> dict[HookPhase, set[Version]]:
-    return {phase: set() for phase in HookPhase}
-
-
 @dataclass(slots=True)
 class HookCheck:
     """Checks that the saved progress of hooks only advances, and that no hook is skipped.
@@ -33,7 +29,7 @@ class HookCheck:
 
     coverage: Coverage
     saved: dict[str, HookState] = field(default_factory=dict)
-    announced: dict[HookPhase, set[Version]] = field(default_factory=_no_versions)
+    announced: set[tuple[HookPhase, Version]] = field(default_factory=set)
     newest_epoch: int = 0
 
     def writes_lost(self, store: SimStore) -> None:
@@ -44,13 +40,13 @@ class HookCheck:
 
     def floor_raised(self, store: SimStore) -> None:
         """Start noting which hooks the members have, as a rise of the acting version has begun."""
-        self.announced = _no_versions()
+        self.announced.clear()
         self._note_announced(store)
 
     def _note_announced(self, store: SimStore) -> None:
         for member in store.state.members.values():
             for phase in HookPhase:
-                self.announced[phase] |= hook_versions(member, phase)
+                self.announced |= {(phase, version) for version in hook_versions(member, phase)}
 
     def observe(self, store: SimStore, request: SaveHook, reply: Reply) -> None:
         """Check that a hook's saved progress comes from the newest master, and does not go back."""
@@ -74,4 +70,5 @@ class HookCheck:
         """
         self._note_announced(store)
         if not store_lost:
-            require(hooks_have_run(job, self.announced[job.phase], store.state.steps.values()))
+            versions = [version for phase, version in self.announced if phase == job.phase]
+            require(hooks_have_run(job, versions, store.state.steps.values()))

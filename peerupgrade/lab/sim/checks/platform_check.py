@@ -125,8 +125,7 @@ class PlatformCheck:
                 )
 
     def _check_program(self, world: Kernel, machine: Machine) -> None:
-        assert machine.node is not None
-        membership = machine.node.membership
+        membership = machine.membership
         behaviour = serving_behaviour(membership, world.clock_s(machine))
         known, installed = membership.newest_record, membership.config.installed
         if behaviour is None or known is None or known.acting is None:

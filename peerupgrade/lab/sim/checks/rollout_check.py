@@ -121,7 +121,7 @@ class RolloutCheck:
                 pass
 
     def _note_untried(self, machine: Machine, progress: TurnProgress) -> None:
-        config = machine.node.membership.config if machine.node is not None else None
+        config = machine.membership.config if machine.node is not None else None
         if config is None or not config.takes_over:
             return
         if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
@@ -159,7 +159,7 @@ class RolloutCheck:
         """
         if machine.node is None:
             return False
-        progress = machine.node.membership.persisted_state.turn_progress
+        progress = machine.membership.persisted_state.turn_progress
         if progress is None or not progress.is_out_of_service or progress.step != TurnStep.LEAVE:
             return False
         if progress.turn in self.repairs:
@@ -171,13 +171,12 @@ class RolloutCheck:
         require(invariants.within_budget(self.down, BUDGET))
 
     def _step_begins(self, world: Kernel, machine: Machine, progress: TurnProgress) -> None:
-        assert machine.node is not None
         ran = self.ran.get(machine.place, set())
         if any((progress.turn, progress.step) == (turn, step) for turn, step, _ in ran):
             self.coverage.note("S19")  # an operator lets it run again
         if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
             self.coverage.note("S18")
-        membership, store = machine.node.membership, world.store
+        membership, store = machine.membership, world.store
         member = store.state.members.get(machine.name)
         has_lost_writes = store.verified_record is None or store.unnoticed
         if has_lost_writes or (member is not None and member.incarnation != membership.incarnation):
@@ -189,12 +188,10 @@ class RolloutCheck:
         check_turn_step(machine.name, progress, ran, member, operates=operates)
 
     def _install_begins(self, world: Kernel, machine: Machine) -> None:
-        record = world.store.state.record
-        rollout = record.rollout if record is not None else None
+        rollout = world.rollout
         if rollout is None or rollout.turn_of(machine.name) is None or machine.is_spoiled:
             return
-        assert machine.node is not None
-        token = machine.node.membership.persisted_state.token
+        token = machine.membership.persisted_state.token
         self.changed.setdefault(rollout.id, {}).setdefault(machine.name, token)
 
     def ended(self, world: Kernel, store: SimStore, rollout: Rollout) -> None:
@@ -209,8 +206,8 @@ class RolloutCheck:
             for name in members.keys() - set(rollout.skipped):
                 self.coverage.note("S32")
                 ran_in = self.ran_task.get(name, "0.0")
-                has_run = parse_id(ran_in) > parse_id(rollout.id)
-                require(invariants.task_has_run(name, rollout, has_run=has_run))
+                if parse_id(ran_in) <= parse_id(rollout.id):
+                    require(f"S32: the task {rollout.task!r} is over, and {name} has not run it")
         if record is None or record.acting is None or rollout.phase is RolloutPhase.ABORTED:
             return
         if rollout.kind is RolloutKind.DOWNGRADE and rollout.version >= record.acting:
@@ -260,7 +257,7 @@ def _is_member(world: Kernel, machine: Machine) -> bool:
     member = world.store.state.members.get(machine.name)
     if machine.node is None or member is None:
         return False
-    return machine.node.membership.persisted_state.token == member.token
+    return machine.membership.persisted_state.token == member.token
 
 
 def _forgets_slots(world: Kernel) -> bool:

@@ -33,7 +33,7 @@ from __future__ import annotations
 import marshal
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from typing import Any
@@ -62,6 +62,7 @@ _IMPLIED = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE, Timer.CONTEND)
 _FAR = 50  # revisions jump after a verification; nothing counts on from so far ahead
 
 
+@dataclass(slots=True)
 class _Flat:
     """A part of a cluster state, broken down into simple items so that it can be hashed.
 
@@ -69,12 +70,9 @@ class _Flat:
     so that equivalent states get the same hash.
     """
 
-    __slots__ = ("domains", "plain", "values")
-
-    def __init__(self) -> None:
-        self.plain: list[object] = []
-        self.domains: list[Domain] = []
-        self.values: list[Any] = []
+    plain: list[object] = field(default_factory=list)
+    domains: list[Domain] = field(default_factory=list)
+    values: list[Any] = field(default_factory=list)
 
     def extend(self, other: _Flat) -> None:
         """Append the items of `other`, another part of a cluster state that is to be hashed."""
@@ -226,14 +224,6 @@ def _flatten_store(state: StoreState, identity: str) -> _Flat:
     return flat
 
 
-def _flatten_registration(state: StoreState, name: str) -> _Flat:
-    """Turn the store's membership and exclusion entries for one node into a list for hashing."""
-    flat = _Flat()
-    flat.add(state.members.get(name))
-    flat.add(state.excluded.get(name))
-    return flat
-
-
 def _snapshots(host: Host) -> list[Snapshot]:
     """Return the snapshots that a machine has read as master, including those still under way."""
     snapshots = [
@@ -281,9 +271,9 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
     }
     write = _Writer(cluster, states, [whole, *of_hosts.values(), *_copied(cluster, list(of_hosts))])
     rows = {name: write.row(part) for name, part in of_hosts.items()}
-    order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _Names()(of_hosts[name])), 2))
-    copied, names = _copied(cluster, order), _Names()
-    numbered = [names(flat) for flat in (whole, *(of_hosts[name] for name in order), *copied)]
+    order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _names(of_hosts[name])), 2))
+    copied = _copied(cluster, order)
+    numbered = _names(whole, *(of_hosts[name] for name in order), *copied)
     written = [write.row(whole), *(rows[name] for name in order), *map(write.row, copied), numbered]
     return blake2b(marshal.dumps(written, 2), digest_size=16).digest()
 
@@ -303,7 +293,7 @@ def _own_part(
         host.flat = _flatten_host(cluster, host)
     part.extend(host.flat)
     for state in states:
-        part.extend(_flatten_registration(state, host.name))
+        part.add((state.members.get(host.name), state.excluded.get(host.name)))
     part.plain.append(_holds_up_raise_ahead(cluster, host.name))
     timer = host.timers.get(Timer.CONTEND)
     if timer is not None and not cluster.lock_held:
@@ -473,7 +463,7 @@ class _Writer:
             Domain.RANKED: int,
         }
         # The others are numbered apart (names), or copied by a master that never looks at them.
-        self._numbers = [numbers.get(domain, _nothing) for domain in Domain if domain >= 0]
+        self._numbers = [numbers.get(domain, lambda _: 0) for domain in Domain if domain >= 0]
 
     def row(self, flat: _Flat) -> list[object]:
         """Return a part's values with renumbered counters; tokens and ids are numbered apart."""
@@ -482,24 +472,15 @@ class _Writer:
         return [*flat.plain, *values]
 
 
-def _nothing(value: object) -> int:
-    return 0
-
-
-class _Names:
-    """Numbers tokens and ids in order of appearance, so that their actual values do not matter."""
-
-    def __init__(self) -> None:
-        self._numbers = {"": 0}
-
-    def __call__(self, flat: _Flat) -> list[int]:
-        """Return a number for each token or id in a part; equal ones get the same number."""
-        numbers = self._numbers
-        return [
-            numbers.setdefault(value, len(numbers))
-            for domain, value in zip(flat.domains, flat.values, strict=True)
-            if domain is Domain.NAME
-        ]
+def _names(*flats: _Flat) -> list[int]:
+    """Number tokens and ids in order of appearance, so that their actual values do not matter."""
+    numbers = {"": 0}
+    return [
+        numbers.setdefault(value, len(numbers))
+        for flat in flats
+        for domain, value in zip(flat.domains, flat.values, strict=True)
+        if domain is Domain.NAME
+    ]
 
 
 def _ranks(values: Iterable[int]) -> dict[int, int]:

@@ -8,11 +8,14 @@ delay of the event that caused it. So no behaviour is missed, and far fewer stat
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
+from operator import attrgetter
 
 from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberMessage, RecordChanged
 from peerupgrade.lab.sim.explorer.manual_host import Host, Move
+
+_NEWS = attrgetter("acting", "identity", "verification")
 
 
 def immediate_event(
@@ -93,9 +96,4 @@ def _replaces(message: Broadcast, old: Broadcast) -> bool:
     """True if the broadcast `message` makes the earlier broadcast `old` obsolete."""
     if not isinstance(message, RecordChanged) or not isinstance(old, RecordChanged):
         return type(message) is type(old)
-    new, known = message.record, old.record
-    return (new.acting, new.identity, new.verification) == (
-        known.acting,
-        known.identity,
-        known.verification,
-    )
+    return _NEWS(message.record) == _NEWS(old.record)

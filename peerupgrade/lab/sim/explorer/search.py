@@ -10,7 +10,7 @@ why it waits.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, MutableSequence, Sequence
 from concurrent.futures import wait
 from copy import copy
@@ -25,7 +25,6 @@ from peerupgrade.core.messages.replies import Done
 from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.blockers import all_blockers
-from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.explorer.manual_cluster import Journal
 from peerupgrade.lab.sim.explorer.manual_host import Host, Move
 from peerupgrade.lab.sim.explorer.small_world import (
@@ -119,40 +118,6 @@ class Result:
         return [what for what in wanted if not self.reached[what]]
 
 
-class _Seen:
-    """The cluster states that the search has visited, each with the move that led to it."""
-
-    def __init__(self) -> None:
-        self._faults: dict[bytes, list[Faults]] = {}
-        self._origins: list[tuple[int, Move | None]] = []
-
-    def __len__(self) -> int:
-        return len(self._origins)
-
-    def number(self, key: bytes, world: SmallWorld, before: int, move: Move | None) -> int | None:
-        """Register a cluster state and return its number, or None if it needs no exploring.
-
-        A state needs no exploring if one with the same hash (`key`) was reached before, with at
-        least as many faults still allowed. `before` is the number of the state from which `move`
-        led here.
-        """
-        known = self._faults.setdefault(key, [])
-        if any(faults.cover(world.faults) for faults in known):
-            return None
-        known.append(world.faults)
-        self._origins.append((before, move))
-        return len(self._origins) - 1
-
-    def path(self, number: int) -> list[Move]:
-        """Return the moves that led from the initial state to the state with this number."""
-        path: list[Move] = []
-        number, move = self._origins[number]
-        while move is not None:
-            path.append(move)
-            number, move = self._origins[number]
-        return path[::-1]
-
-
 def explore(
     config: Config, sample: int = 1000, progress: Callable[[Result, int], None] | None = None
 ) -> Result:
@@ -164,24 +129,43 @@ def explore(
             faults, and expects the upgrade to complete. It always runs in states with no successor.
         progress: Is called now and then with the result so far and the number of states left.
     """
-    result, began_s, seen = Result(config), perf_counter(), _Seen()
-    start = formed(config)
-    seen.number(start.key, start, 0, None)
-    frontier = [(0, start)]
-    while frontier and not result.problem:
-        next_frontier: list[tuple[int, SmallWorld]] = []
-        for place, (number, world) in enumerate(frontier):
-            if not _expand(number, world, seen, next_frontier, result, sample):
-                break
-            if progress is not None and place % _PROGRESS_EVERY == 0:
-                result.states = len(seen)
-                progress(result, len(frontier) - place + len(next_frontier))
-        frontier = next_frontier
-        result.depth += 1
-    result.states, result.seconds = len(seen), perf_counter() - began_s
+    result, began_s = Result(config), perf_counter()
+    for done, left in enumerate(_visit(formed(config), result, sample)):
+        if progress is not None and done % _PROGRESS_EVERY == 0:
+            progress(result, left)
+    result.seconds = perf_counter() - began_s
     if progress is not None:
         progress(result, 0)
     return result
+
+
+def _visit(start: SmallWorld, result: Result, sample: int) -> Iterator[int]:
+    """Try every move from every state until a violation; after each state, yield how many wait."""
+    seen = {start.key: [start.faults]}  # the faults that were still allowed at each visit
+    queue: deque[tuple[int, SmallWorld, list[Move]]] = deque([(0, start, [])])
+    result.states = 1
+    while queue:
+        number, world, path = queue.popleft()
+        key, continues, result.depth = world.key, False, len(path) + 1
+        for move in world.moves():
+            result.transitions += 1
+            try:
+                reached, journal = world.after(move)
+            except AssertionError as violation:
+                result.problem = str(violation) or "an assertion of the core does not hold"
+                result.path = [*path, move]
+                return
+            _count(result, move, journal)
+            known = seen.setdefault(reached_key := reached.key, [])
+            continues = continues or reached_key != key
+            if not any(faults.cover(reached.faults) for faults in known):
+                known.append(reached.faults)
+                queue.append((result.states, reached, [*path, move]))
+                result.states += 1
+        if (not continues or number % sample == 0) and (problem := _check_recovery(world, result)):
+            result.problem, result.path = problem, path
+            return
+        yield len(queue)
 
 
 # Two counters for each world, written by the process that searches it: states, and worlds left. The
@@ -227,39 +211,6 @@ def _search(name: str, index: int, sample: int) -> Result:
             raise KeyboardInterrupt
 
     return explore(WORLDS[name], sample, count)
-
-
-def _expand(
-    number: int,
-    world: SmallWorld,
-    seen: _Seen,
-    next_frontier: list[tuple[int, SmallWorld]],
-    result: Result,
-    sample: int,
-) -> bool:
-    """Try every move from the state with this `number` in `seen`, and queue the new states.
-
-    A violation is recorded in `result` with its moves, and False is returned.
-    """
-    key, continues = world.key, False
-    for move in world.moves():
-        result.transitions += 1
-        try:
-            world_after, journal = world.after(move)
-        except (ViolationError, AssertionError) as violation:
-            result.problem = str(violation) or "an assertion of the core does not hold"
-            result.path = [*seen.path(number), move]
-            return False
-        _count(result, move, journal)
-        key_after = world_after.key
-        continues = continues or key_after != key
-        number_after = seen.number(key_after, world_after, number, move)
-        if number_after is not None:
-            next_frontier.append((number_after, world_after))
-    if not continues or number % sample == 0:
-        result.problem = _check_recovery(world, result)
-        result.path = seen.path(number) if result.problem else []
-    return not result.problem
 
 
 def _count(result: Result, move: Move, journal: Journal) -> None:
@@ -322,15 +273,11 @@ def _maintain(world: SmallWorld, host: Host) -> None:
     record = world.cluster.store.state.record
     acting = record.acting if record is not None else None
     newest = parse_version(world.config.versions[-1])
-    if host.node is None:
-        world.do(Move("start", host.name))
-    elif host.installed < newest and acting is not None and host.installed <= acting:
-        kind = "replace in place" if world.config.in_place else "replace"
-        world.do(Move(kind, host.name))
-        if world.cluster.hosts[host.name].node is None:
-            world.do(Move("start", host.name))
-    elif host.node.membership.refusal is not None:
+    if host.node and host.installed < newest and acting is not None and host.installed <= acting:
+        world.do(Move("replace in place" if world.config.in_place else "replace", host.name))
+    elif host.node and host.node.membership.refusal is not None:
         world.cluster.kill(host.name)
+    if world.cluster.hosts[host.name].node is None:
         world.do(Move("start", host.name))
 
 
@@ -341,7 +288,7 @@ def story(config: Config, path: list[Move]) -> list[str]:
         what = _description(world, move)
         try:
             world, journal = world.after(move)
-        except (ViolationError, AssertionError):
+        except AssertionError:
             lines.append(f"{number:3d}  {what}")
             break
         outcomes = [outcome(served.request, served.reply) for served in journal.served]
@@ -359,15 +306,12 @@ def _description(world: SmallWorld, move: Move) -> str:
         case "reply" if host is not None:
             reply = host.replies[move.which].reply
             return f"{move.host} receives {type(reply).__name__}"
-        case "timer":
-            return f"{move.host}: timer {move.timer}"
         case _:
-            return _DESCRIPTIONS.get(move.kind, "{host}: {kind}").format(
-                host=move.host, kind=move.kind
-            )
+            return _DESCRIPTIONS.get(move.kind, "{host}: {kind}").format(**move._asdict())
 
 
 _DESCRIPTIONS = {
+    "timer": "{host}: timer {timer}",
     "saved": "{host} has written its state to disk",
     "switched": "{host}'s callbacks have run",
     "start": "{host} starts",

@@ -198,10 +198,8 @@ class SmallWorld:
         now_ms, state = self.cluster.store_now_ms, self.cluster.store.state
         if now_ms < state.quarantine_until_ms:
             return True
-        for host in self.cluster.hosts.values():
-            if host.awake and any(timer not in _BY_THE_CLOCK for timer in host.timers):
-                return True
-        return False
+        awake = (host for host in self.cluster.hosts.values() if host.awake)
+        return any(timer not in _BY_THE_CLOCK for host in awake for timer in host.timers)
 
     def _operator_moves(self) -> Iterator[Move]:
         newest = parse_version(self.config.versions[-1])
@@ -254,14 +252,11 @@ class SmallWorld:
         members = state.members_revision - kept.members_revision
         return members + sum(state.record.order) - sum(kept.record.order)
 
-    def _version(self, text: str) -> tuple[Version, Version]:
-        """Return a release's version and its lowest supported one, which is the one before it."""
-        index = self.config.versions.index(text)
-        return parse_version(text), parse_version(self.config.versions[max(0, index - 1)])
-
-    def _next(self, host: Host) -> tuple[Version, Version]:
+    def _release(self, host: Host, ahead: int) -> tuple[Version, Version]:
+        """Return the release so far ahead of a host's, and the one before it, which it supports."""
         versions = self.config.versions
-        return self._version(versions[versions.index(str(host.installed)) + 1])
+        index = versions.index(str(host.installed)) + ahead
+        return parse_version(versions[index]), parse_version(versions[max(0, index - 1)])
 
     def _before(self, host: Host) -> tuple[Version, Version] | None:
         """Return the previous release of a node, and the lowest version that release supports.
@@ -269,8 +264,7 @@ class SmallWorld:
         Return None if there is no previous release, or if it is below the acting version that the
         node has saved, because a careful operator would not put it back then.
         """
-        index = self.config.versions.index(str(host.installed))
-        before = self._version(self.config.versions[index - 1]) if index else None
+        before = None if str(host.installed) == self.config.versions[0] else self._release(host, -1)
         known = host.disk.record.acting if host.disk.record is not None else None
         return None if before is None or (known is not None and before[0] < known) else before
 
@@ -295,11 +289,11 @@ class SmallWorld:
                     cluster.do(Move("saved", name))
             case "replace":
                 cluster.kill(name, lose_requests=self.config.grain is not Grain.FINE)
-                cluster.install(name, *self._next(cluster.hosts[name]))
+                cluster.install(name, *self._release(cluster.hosts[name], 1))
                 if self.config.swift:
                     self.do(Move("start", name))
             case "replace in place":
-                installed, lowest = self._next(cluster.hosts[name])
+                installed, lowest = self._release(cluster.hosts[name], 1)
                 cluster.install(name, installed, lowest)
                 cluster.feed(name, InstalledChanged(installed, lowest))
             case "stop":

@@ -22,7 +22,7 @@ __all__ = ["FAULTS", "FIRST_FAULTS", "LATER_FAULTS", "Fault", "Injection"]
 FIRST_FAULTS: Mapping[str, Fault] = {
     "node killed": node_faults.kill,
     "node killed, disk lost": node_faults.kill_and_wipe,
-    "node flaps": node_faults.flap,
+    "node flaps": on_a_machine(node_faults.flap),
     "node paused": node_faults.pause,
     "crash point armed": node_faults.arm,
     "clock jumped": node_faults.jump_clock,

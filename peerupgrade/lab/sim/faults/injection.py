@@ -67,7 +67,7 @@ class Injection:
         self.later(low_s, high_s, lambda: self.world.revive(machine))
 
 
-Fault: TypeAlias = Callable[[Injection], bool]  # False if the fault could not happen
+Fault: TypeAlias = Callable[[Injection], bool | None]  # False if the fault could not happen
 
 
 def on_a_machine(

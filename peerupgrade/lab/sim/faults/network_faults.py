@@ -9,38 +9,28 @@ from peerupgrade.lab.sim.machines.network import CALM_DELAY_S
 _WHILE_S = (0.5, 4.0)
 
 
-def lose(fault: Injection) -> bool:
+def lose(fault: Injection) -> None:
     """Drop a random share of all network messages for a few seconds."""
     fault.set_for_a_while(fault.world.network, "loss", fault.rng.choice((0.05, 0.2)), *_WHILE_S)
-    return True
 
 
-def duplicate(fault: Injection) -> bool:
+def duplicate(fault: Injection) -> None:
     """Deliver some requests a second time, much later."""
     fault.set_for_a_while(fault.world.network, "duplication", 0.2, *_WHILE_S)
-    return True
 
 
-def delay(fault: Injection) -> bool:
+def delay(fault: Injection) -> None:
     """Delay all network messages for a while, so that some overtake others."""
     network = fault.world.network
     network.delay_s = (0.001, fault.rng.choice((0.05, 0.4)))
     fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", CALM_DELAY_S))
-    return True
 
 
 @on_a_machine
 def slow_link(fault: Injection, machine: Machine) -> None:
     """Delay the messages to and from a random machine for a few seconds."""
-    link = machine.link
-    link.delay_s = fault.rng.choice((0.1, 0.6))
-
-    def heal() -> None:
-        if link.times_out:
-            link.cut_until_s = fault.world.agenda.now_s
-        link.delay_s = 0.0
-
-    fault.later(1.0, 8.0, heal)
+    machine.link.delay_s = fault.rng.choice((0.1, 0.6))
+    fault.later(1.0, 8.0, lambda: machine.link.end_delay(fault.world.agenda.now_s))
 
 
 def cut_locks(fault: Injection) -> bool:

@@ -44,15 +44,11 @@ def kill_and_wipe(fault: Injection, machine: Machine) -> None:
     machine.disk, machine.disk_lost = PersistedState(), True
 
 
-def flap(fault: Injection) -> bool:
-    """Kill a random node several times, each soon after it has started again."""
-
-    def die(machine: Machine, again: int = _FLAPS) -> None:
-        fault.restart(machine, 0.01, 0.2)
-        if again > 1:
-            fault.later(0.2, 0.8, lambda: die(machine, again - 1))
-
-    return fault.strike(die)
+def flap(fault: Injection, machine: Machine, times: int = _FLAPS) -> None:
+    """Kill a node several times, each soon after it has started again."""
+    fault.restart(machine, 0.01, 0.2)
+    if times > 1:
+        fault.later(0.2, 0.8, lambda: flap(fault, machine, times - 1))
 
 
 def pause(fault: Injection) -> bool:
@@ -60,13 +56,13 @@ def pause(fault: Injection) -> bool:
     return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))
 
 
-def arm(fault: Injection) -> bool:
+def arm(fault: Injection) -> None:
     """Choose a random crash point, and make the next node that reaches it crash, pause or fail."""
     (point,) = fault.rng.choices(CRASH_POINTS, _WEIGHTS)
-    return arm_at(fault, point)
+    arm_at(fault, point)
 
 
-def arm_at(fault: Injection, point: str) -> bool:
+def arm_at(fault: Injection, point: str) -> None:
     """Make the next machine that reaches the named crash point crash, pause or fail there.
 
     At a decision of the master, an operator may set a hold at just that moment instead.
@@ -78,7 +74,6 @@ def arm_at(fault: Injection, point: str) -> bool:
         actions.append("hold")
     action, pause_s = fault.rng.choice(actions), fault.rng.choice(_PAUSES_S)
     fault.world.traps[point] = Trap(action, pause_s)
-    return True
 
 
 def jump_clock(fault: Injection) -> bool:

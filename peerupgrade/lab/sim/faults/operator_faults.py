@@ -106,23 +106,17 @@ def put_back(fault: Injection) -> bool:
     return True
 
 
-def put_back_while_baking(fault: Injection) -> bool:
+def put_back_while_baking(fault: Injection, looks: int = _WATCHES) -> None:
     """Wait until a bake time runs, and then install an older release, as a platform may do.
 
-    A bake time is so short that a rollback at a random time almost never meets it. Always return
-    True, which means that the fault was injected.
+    A bake time is so short that a rollback at a random time almost never meets it.
     """
-    _put_back_when_baking(fault, _WATCHES)
-    return True
-
-
-def _put_back_when_baking(fault: Injection, looks: int) -> None:
     record = fault.world.store.state.record
     if record is not None and record.bake is not None and not record.bake.is_over:
         arm_at(fault, fault.rng.choice(_VOID_POINTS))
         put_back(fault)
     elif looks:
-        fault.later(0.1, 0.2, partial(_put_back_when_baking, fault, looks - 1))
+        fault.later(0.1, 0.2, partial(put_back_while_baking, fault, looks - 1))
 
 
 def _replace(fault: Injection, machine: Machine, version: int) -> None:
@@ -207,14 +201,9 @@ def _set_freezes(fault: Injection, freezes: tuple[Freeze, ...]) -> None:
 
 def roll_back(fault: Injection) -> bool:
     """Put the previous release back on running nodes whose release is above the acting version."""
-    record = fault.world.store.state.record
-    if record is None or record.acting is None:
-        return False
-    ahead = [
-        machine
-        for machine in fault.world.machines.values()
-        if machine.node is not None and fault.world.versions[machine.version] > record.acting
-    ]
+    world, acting = fault.world, fault.world.acting
+    running = [machine for machine in world.machines.values() if machine.node is not None]
+    ahead = [machine for machine in running if acting and world.versions[machine.version] > acting]
     taken_back = [stop_for_older(fault, machine) for machine in ahead]
     return any(taken_back)
 
@@ -238,12 +227,11 @@ def stop_for_older(fault: Injection, machine: Machine) -> bool:
 
 def _install_older(fault: Injection, machine: Machine) -> None:
     member = fault.world.store.state.members.get(machine.name)
-    record = fault.world.store.state.record
     away = member is not None and member.membership is MembershipState.AWAY
     if machine.node is not None or not away or not fault.world.store.up:
         return
     lower = fault.world.versions[machine.version - 1] if machine.version else None
-    if lower and record and record.acting and record.acting <= lower:
+    if lower and fault.world.acting and fault.world.acting <= lower:
         machine.version -= 1
     fault.world.revive(machine)
 
@@ -259,11 +247,9 @@ def lower_acting_version(fault: Injection) -> bool:
     return fault.world.store.state.record is not None
 
 
-def refuse_downgrade(fault: Injection) -> bool:
+@on_a_machine
+def refuse_downgrade(fault: Injection, machine: Machine) -> bool:
     """Start a downgrade that one random program fails to follow, and abort the rollout later."""
-    machine = fault.pick_machine(alive=True)
-    if machine is None:
-        return False
     fault.set_for_a_while(machine, "refuses_older", True, 10.0, 25.0)
     fault.later(3.0, 12.0, partial(abort_rollout, fault, rollback=False))
     return lower_acting_version(fault)
@@ -271,11 +257,7 @@ def refuse_downgrade(fault: Injection) -> bool:
 
 def _ask_for_downgrade(fault: Injection, asks: int) -> None:
     world, record = fault.world, fault.world.store.state.record
-    older = [
-        release
-        for release in world.versions
-        if record and record.acting and release < record.acting
-    ]
+    older = [release for release in world.versions if world.acting and release < world.acting]
     version = fault.rng.choice(older[-2:]) if older else None
     if version and world.command(_downgrade_to(fault, version)):
         arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
@@ -310,16 +292,12 @@ def orchestrate(fault: Injection) -> bool:
 
 def roll_out(fault: Injection) -> bool:
     """Start an upgrade, a task or a return to the acting version, with random options."""
-    world, record = fault.world, fault.world.store.state.record
-    newer = [
-        release
-        for release in world.versions
-        if record and record.acting and release > record.acting
-    ]
-    drawn = fault.rng.random() if record and record.acting else 1.0
-    if record and record.acting and drawn < _BACK:
+    world = fault.world
+    newer = [release for release in world.versions if world.acting and release > world.acting]
+    drawn = fault.rng.random() if world.acting else 1.0
+    if world.acting and drawn < _BACK:
         back = fault.rng.choice((commands.StartRollout, StartDowngrade))
-        return world.command(back(record.acting, "operator", strategy=_carefully(fault)))
+        return world.command(back(world.acting, "operator", strategy=_carefully(fault)))
     if drawn < _BACK + _TASKS:
         return _run_failing_task(fault)
     if drawn < _BACK + _TASKS + _RESTARTS:
@@ -404,20 +382,17 @@ def roll_out_bad(fault: Injection) -> bool:
     world = fault.world
     if (world.config.probing is None and not world.config.checks) or not roll_out(fault):
         return False
-    record = world.store.state.record
-    assert record is not None
-    assert record.rollout is not None
-    world.bad_release = record.rollout.version
+    assert world.rollout is not None
+    world.bad_release = world.rollout.version
     fault.later(8.0, 20.0, lambda: setattr(world, "bad_release", None))
     return True
 
 
-def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
+def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> None:
     """Start a rollout whose installations may go wrong, and usually roll it back later.
 
     An installation can end in another version, or leave a version that cannot be read. If the
-    rollout is refused, it is tried up to `asks` more times. Always return True, which means that
-    the fault was injected.
+    rollout is refused, it is tried up to `asks` more times.
     """
     if roll_out(fault):
         for machine in fault.world.machines.values():
@@ -426,20 +401,13 @@ def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> bool:
             fault.later(1.0, 15.0, partial(abort_rollout, fault, rollback=True))
     elif asks:
         fault.later(0.1, 1.0, partial(roll_out_spoiled, fault, asks - 1))
-    return True
 
 
-def give_up_a_takeover(fault: Injection) -> bool:
+def give_up_a_takeover(fault: Injection, looks: int = _WATCHES) -> None:
     """Start a rollout, and abort it or skip a node just as a new release starts beside the old.
 
-    That moment is so short that an abort at a random time almost never meets it. Always return
-    True, which means that the fault was injected.
+    That moment is so short that an abort at a random time almost never meets it.
     """
-    _give_up_when_installed(fault, _WATCHES)
-    return True
-
-
-def _give_up_when_installed(fault: Injection, looks: int) -> None:
     world, record = fault.world, fault.world.store.state.record
     if record is not None and record.rollout is None:
         roll_out(fault)
@@ -453,7 +421,7 @@ def _give_up_when_installed(fault: Injection, looks: int) -> None:
                 world.command(commands.SkipNode(machine.name, "operator", now=_hurries(fault)))
             return
     if looks:
-        fault.later(0.1, 0.2, partial(_give_up_when_installed, fault, looks - 1))
+        fault.later(0.1, 0.2, partial(give_up_a_takeover, fault, looks - 1))
 
 
 def pause_rollout(fault: Injection) -> bool:
@@ -511,13 +479,12 @@ def mark_away(fault: Injection, machine: Machine) -> None:
     fault.later(0.2, 4.0, lambda: fault.world.feed(machine, SetAway(False)))
 
 
-def join(fault: Injection) -> bool:
-    """Start a new node with a random release, which may be too old to join; return True."""
+def join(fault: Injection) -> None:
+    """Start a new node with a random release, which may be too old to join."""
     machines = fault.world.machines
     newest = max((machine.version for machine in machines.values()), default=0)
     machine = fault.world.add(f"j{len(machines)}", fault.rng.randint(0, newest))
     fault.world.start(machine)
-    return True
 
 
 def resign(fault: Injection) -> bool:
@@ -550,7 +517,8 @@ def hold_for_a_while(fault: Injection) -> bool:
 def exclude_stopped(fault: Injection) -> bool:
     """Exclude a node whose process is certainly stopped."""
     machine = fault.pick_machine(alive=False)
-    if machine is None or fault.world.is_running(machine.name):
+    running = {other.name for other in fault.world.machines.values() if other.node is not None}
+    if machine is None or machine.name in running:
         return False
     return _exclude(fault, machine, confirm_stopped=True)
 

@@ -32,11 +32,10 @@ RARE_POINTS = around(
 _LOOKS = 100  # how often the operator looks whether the rollout has ended
 
 
-def arm(fault: Injection) -> bool:
-    """Make a node fail at every crash point of the rare decisions; return True."""
+def arm(fault: Injection) -> None:
+    """Make a node fail at every crash point of the rare decisions."""
     for point in RARE_POINTS:
         arm_at(fault, point)
-    return True
 
 
 @on_a_machine

@@ -62,17 +62,15 @@ def split(fault: Injection) -> bool:
     return True
 
 
-def rename(fault: Injection) -> bool:
+def rename(fault: Injection) -> None:
     """Change the store's Redis replication id as a failover would, but keep all connections."""
     fault.world.store.rename()
-    return True
 
 
-def wipe(fault: Injection) -> bool:
+def wipe(fault: Injection) -> None:
     """Empty the store (FLUSHALL)."""
     fault.world.store.wipe()
     fault.world.observe(fault.world, WritesLost())
-    return True
 
 
 def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
@@ -86,7 +84,7 @@ def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
     def back() -> None:
         if not store.up:
             (store.lose if loses_writes else store.restart)()
-            fault.world.observe(fault.world, PartitionRestarted(store))
+            fault.world.observe(fault.world, PartitionRestarted())
 
     fault.later(0.1, 3.0, back)
     return True
@@ -108,10 +106,9 @@ def fill_partition(fault: Injection) -> bool:
     return True
 
 
-def fill(fault: Injection) -> bool:
+def fill(fault: Injection) -> None:
     """Fill the store's memory: it refuses writes for a while."""
     fault.set_for_a_while(fault.world.store, "full", True, 0.5, 5.0)
-    return True
 
 
 def lose_replica(fault: Injection) -> bool:

@@ -58,9 +58,8 @@ class SimApplication:
 
     def _operate(self, machine: Machine) -> None:
         """Begin a read or a write if the node is awake and serves, and schedule the next one."""
-        assert machine.node is not None
         self.begin(machine)
-        membership = machine.node.membership
+        membership = machine.membership
         origin, version = membership.origin, membership.operating
         if machine.paused(self.world.agenda.now_s) or origin is None or version is None:
             return
@@ -113,11 +112,10 @@ class SimApplication:
     def _is_protected(self, machine: Machine) -> bool:
         """True if a node is a member and uses no replaced server, so it reads the newest write."""
         member = self.world.store.state.members.get(machine.name)
-        node = machine.node
         return (
             member is not None
-            and node is not None
-            and node.membership.incarnation == member.incarnation
+            and machine.node is not None
+            and machine.membership.incarnation == member.incarnation
             and machine.link.abandoned is None
         )
 

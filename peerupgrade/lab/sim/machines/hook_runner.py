@@ -5,10 +5,6 @@ after each, so that another machine can continue from there. It fails when an in
 it fail, or when the store refuses to save its progress. A simulated hook deliberately keeps running
 after its master was replaced or has cancelled it. That tests that the store refuses its progress
 then.
-
-Another machine can continue from the last saved unit. A hook fails when a fault makes it fail, or
-when the store refuses its save. A hook that is no longer wanted continues all the same: the store
-must refuse its saves, and the checker notices if it does not.
 """
 
 from __future__ import annotations
@@ -44,51 +40,46 @@ def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Ver
     }
 
 
-@dataclass(frozen=True, slots=True)
-class _Run:
-    machine: Machine
-    effect: RunHooks
-
-
 @dataclass(slots=True)
-class HookRunner:
-    """Simulates the hooks, such as migrations, that a master runs once for the cluster."""
+class HookRun:
+    """One run of the hooks that the master on a machine has asked for."""
 
     world: Kernel
     network: Network
     rng: Random
+    machine: Machine
+    effect: RunHooks
 
-    def begin(self, machine: Machine, effect: RunHooks) -> None:
+    def begin(self) -> None:
         """Run the hooks that a master asks for, from the progress that the store has saved."""
-        run = _Run(machine, effect)
-        self.network.request(machine, ReadSnapshot(), partial(self._loaded, run))
+        self.network.request(self.machine, ReadSnapshot(), self._loaded)
 
-    def _loaded(self, run: _Run, reply: Reply) -> None:
+    def _loaded(self, reply: Reply) -> None:
         if not isinstance(reply, SnapshotRead):
-            self._fail(run, "the store does not answer")
+            self._fail("the store does not answer")
             return
-        job, known = run.effect.job, reply.snapshot.steps
+        job, known = self.effect.job, reply.snapshot.steps
         todo = []
         for version in sorted(registered(self.world.config, job.upto)[job.phase]):
             fresh = HookState(job.phase, version, NAME)
             state = known.get(fresh.key, fresh)
             if job.covers(job.phase, version) and not state.finished:
                 todo.append(state)
-        self._next(run, todo)
+        self._next(todo)
 
-    def _next(self, run: _Run, todo: list[HookState]) -> None:
+    def _next(self, todo: list[HookState]) -> None:
         if not todo:
-            result = HooksDone(run.effect.job, run.effect.epoch)
-            self.world.feed_result_later(run.machine, 0.0, run.effect, result)
-        elif run.machine.hook_fails > 0:
-            run.machine.hook_fails -= 1
-            self._fail(run, "the step failed")
+            result = HooksDone(self.effect.job, self.effect.epoch)
+            self.world.feed_result_later(self.machine, 0.0, self.effect, result)
+        elif self.machine.hook_fails > 0:
+            self.machine.hook_fails -= 1
+            self._fail("the step failed")
         else:
-            took_s = self.rng.uniform(*_UNIT_S) + run.machine.callback_hangs_s
-            self.world.act_later(run.machine, took_s, partial(self._save, run, todo))
+            took_s = self.rng.uniform(*_UNIT_S) + self.machine.callback_hangs_s
+            self.world.act_later(self.machine, took_s, partial(self._save, todo))
 
-    def _save(self, run: _Run, todo: list[HookState]) -> None:
-        (state, *rest), effect = todo, run.effect
+    def _save(self, todo: list[HookState]) -> None:
+        (state, *rest), effect = todo, self.effect
         done, number = state.done + 1, state.number + 1
         finished = done >= _UNITS
         request = SaveHook(
@@ -107,12 +98,12 @@ class HookRunner:
 
         def answered(reply: Reply) -> None:
             if isinstance(reply, Done):
-                self._next(run, then)
+                self._next(then)
             else:
-                self._fail(run, f"not saved: {type(reply).__name__.lower()}")
+                self._fail(f"not saved: {type(reply).__name__.lower()}")
 
-        self.network.request(run.machine, request, answered)
+        self.network.request(self.machine, request, answered)
 
-    def _fail(self, run: _Run, why: str) -> None:
-        result = HooksFailed(run.effect.job, run.effect.epoch, why)
-        self.world.feed_result_later(run.machine, 0.0, run.effect, result)
+    def _fail(self, why: str) -> None:
+        result = HooksFailed(self.effect.job, self.effect.epoch, why)
+        self.world.feed_result_later(self.machine, 0.0, self.effect, result)

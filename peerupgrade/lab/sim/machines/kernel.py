@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from random import Random
 
+from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages import effects, inputs, replies
 from peerupgrade.core.messages.locks import LockReply
@@ -22,7 +23,9 @@ from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.partitions import Layout, Place
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.receipts import Receipt
+from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.lab.invariants import OperatingNode
 from peerupgrade.lab.sim.agenda import Agenda
@@ -34,6 +37,7 @@ from peerupgrade.lab.sim.redis_servers import SimLockServer, SimStore
 _REPORT_ANSWERS = 3  # explained in `Kernel.expect_report`
 _HEALED_PAUSE_S_MAX = 4.0  # longer than a mastership, and several leave time to converge
 _WAKE_S = 1e-6  # a paused machine resumes just after all other events of that moment
+_WithView = replies.Admitted | replies.Done | replies.Refused | replies.NotMember
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +139,20 @@ class Kernel(ABC):
             self.server_of(place)
         self.locks = [SimLockServer() for _ in range(self.config.lock_servers - 1)]
         self.versions = [parse_version(text) for text in self.config.versions]
+
+    @property
+    def rollout(self) -> Rollout | None:
+        """The rollout that the store has, if any."""
+        return record.rollout if (record := self.store.state.record) else None
+
+    @property
+    def acting(self) -> Version | None:
+        """The acting version that the store has; None until the cluster has formed."""
+        return record.acting if (record := self.store.state.record) else None
+
+    def snapshot(self) -> Snapshot:
+        """Return what the store has now, even if it is down."""
+        return snapshot(self.store.state, self.store.now_ms(self.agenda.now_s), self.store.identity)
 
     @property
     def partitions(self) -> list[SimStore]:
@@ -253,10 +271,6 @@ class Kernel(ABC):
         life = machine.life
         self.agenda.after(delay_s, lambda: action() if machine.life == life else None)
 
-    def is_running(self, name: str) -> bool:
-        """True if a process of that node name is alive on any machine."""
-        return any(m.name == name and m.node is not None for m in self.machines.values())
-
     def clock_s(self, machine: Machine) -> float:
         """Return the time on a machine's own clock, which may drift and jump."""
         return machine.clock_was_s + (self.agenda.now_s - machine.drift_since_s) * machine.drift
@@ -331,12 +345,8 @@ class Kernel(ABC):
         `effect` is that action. A fault that was set for the moment after it may crash or pause the
         node, or replace `result` by a failure.
         """
-        if self.traps:
-            trap = self._spring_trap("after", machine, effect)
-            if trap is not None and trap.action == "fail":
-                result = _failure(effect)
-        if machine.node is not None:
-            self.feed(machine, result)
+        fails = self._spring_trap("after", machine, effect)
+        self.feed(machine, _failure(effect) if fails else result)
 
     def feed_result_later(
         self, machine: Machine, delay_s: float, effect: effects.Effect, result: inputs.Input
@@ -344,12 +354,12 @@ class Kernel(ABC):
         """Call `feed_result` after a delay, unless the node has died by then."""
         self.if_alive_after(machine, delay_s, partial(self.feed_result, machine, effect, result))
 
-    def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> Trap | None:
-        """Trigger, only once, and return any fault that is set "before" or "after" an action."""
-        name = deed(effect)
+    def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> bool:
+        """Trigger, only once, any fault "before" or "after" an action; True if that must fail."""
+        name = deed(effect) if self.traps else ""
         trap = self.traps.pop(f"{when} {name}", None) if name else None
         if trap is None:
-            return None
+            return False
         self.sprung[f"{when} {name}"] += 1
         duration_s = trap.duration_s
         if self.faults_ended:
@@ -363,7 +373,7 @@ class Kernel(ABC):
         elif trap.action == "hold" and self.store.up:
             self.execute(SetHold("operator", "at a bad moment"), "operator")
             self.agenda.after(duration_s, self.release_hold)
-        return trap
+        return trap.action == "fail"
 
     def release_hold(self) -> None:
         """Let the acting version rise again, as `peerupgrade release` does, if the store is up."""
@@ -376,13 +386,11 @@ class Kernel(ABC):
             self.start(machine)
 
     def _carry_out(self, machine: Machine, effect: effects.Effect) -> None:
-        if self.traps:
-            trap = self._spring_trap("before", machine, effect)
-            if trap is not None and trap.action == "fail":
-                self.feed_later(machine, 0.0, _failure(effect))
-                return
-            if machine.node is None:
-                return
+        if self._spring_trap("before", machine, effect):
+            self.feed_later(machine, 0.0, _failure(effect))
+            return
+        if machine.node is None:
+            return
         if machine.paused(self.agenda.now_s):
             machine.backlog.append(partial(self._carry_out, machine, effect))
             return
@@ -404,18 +412,11 @@ class Kernel(ABC):
 
 def _is_answer(event: inputs.Input) -> bool:
     """True if an input is a verified store's reply to a request about the node's membership."""
-    if (
-        not isinstance(event, inputs.StoreReplied)
-        or event.requester is not effects.Requester.MEMBERSHIP
-    ):
+    if not isinstance(event, inputs.StoreReplied):
         return False
-    match event.reply:
-        case replies.View() as view:
-            return view.verified
-        case replies.Admitted() | replies.Done() | replies.Refused() | replies.NotMember():
-            return event.reply.view.verified
-        case _:
-            return False
+    view = event.reply.view if isinstance(event.reply, _WithView) else event.reply
+    is_verified = isinstance(view, replies.View) and view.verified
+    return is_verified and event.requester is effects.Requester.MEMBERSHIP
 
 
 def _progress(layouts: Sequence[Layout]) -> tuple[int, bool]:

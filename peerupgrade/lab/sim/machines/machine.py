@@ -63,6 +63,12 @@ class Link:
         """True while the machine cannot complete a request to the store."""
         return self.cut or 2 * self.delay_s >= STORE_TIMEOUT_S
 
+    def end_delay(self, now_s: float) -> None:
+        """End the extra delay, which may have been as bad as a disconnection."""
+        if self.times_out:
+            self.cut_until_s = now_s
+        self.delay_s = 0.0
+
 
 @dataclass(slots=True)
 class GuardedOperations:
@@ -172,6 +178,12 @@ class Machine:
     operations: GuardedOperations = field(default_factory=GuardedOperations)
     timers: dict[Timer, int] = field(default_factory=dict)
     backlog: list[Callable[[], None]] = field(default_factory=list)
+
+    @property
+    def membership(self) -> Membership:
+        """The membership of the machine's node, which must be running."""
+        assert self.node is not None
+        return self.node.membership
 
     @property
     def levels(self) -> tuple[int, int]:

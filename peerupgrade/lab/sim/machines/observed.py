@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from peerupgrade.core.messages.effects import Emit, Operate, TurnStepOrder
 from peerupgrade.core.messages.replies import Reply
@@ -13,22 +12,26 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.redis_servers import SimStore
 
 
+class Observed:
+    """Something that has happened in a simulation."""
+
+
 @dataclass(frozen=True, slots=True)
-class NodeStarted:
+class NodeStarted(Observed):
     """A simulation event: the node on a machine has started."""
 
     machine: Machine
 
 
 @dataclass(frozen=True, slots=True)
-class InputHandled:
+class InputHandled(Observed):
     """A simulation event: a node has handled an input, and its actions were carried out."""
 
     machine: Machine
 
 
 @dataclass(frozen=True, slots=True)
-class EffectEmitted:
+class EffectEmitted(Observed):
     """A simulation event: a node has switched version, stopped serving, or logged an event."""
 
     machine: Machine
@@ -36,7 +39,7 @@ class EffectEmitted:
 
 
 @dataclass(frozen=True, slots=True)
-class StoreServed:
+class StoreServed(Observed):
     """A simulation event: a store has executed a request; `before` is its earlier record."""
 
     store: SimStore
@@ -46,14 +49,14 @@ class StoreServed:
 
 
 @dataclass(frozen=True, slots=True)
-class TakenDown:
+class TakenDown(Observed):
     """A simulation event: an upgrade script takes a node down, with the store's permission."""
 
     machine: Machine
 
 
 @dataclass(frozen=True, slots=True)
-class StepBegins:
+class StepBegins(Observed):
     """A simulation event: a machine begins a step of its upgrade, such as drain or install."""
 
     machine: Machine
@@ -61,7 +64,7 @@ class StepBegins:
 
 
 @dataclass(frozen=True, slots=True)
-class StepRan:
+class StepRan(Observed):
     """A simulation event: a step of a node's upgrade has taken effect on its machine.
 
     The node may never learn of it, for example because it crashes first.
@@ -72,7 +75,7 @@ class StepRan:
 
 
 @dataclass(slots=True)
-class Reading:
+class Reading(Observed):
     """A simulated program's read of a shared document, observed at its start and at its end.
 
     Attributes:
@@ -88,34 +91,17 @@ class Reading:
 
 
 @dataclass(frozen=True, slots=True)
-class WritesLost:
+class WritesLost(Observed):
     """A simulation event: the store has lost acknowledged writes, for example in a failover."""
 
 
 @dataclass(frozen=True, slots=True)
-class WitnessServed:
+class WitnessServed(Observed):
     """A simulation event: an anonymous store has answered a node that had seen a lost write."""
 
     machine: Machine
 
 
 @dataclass(frozen=True, slots=True)
-class PartitionRestarted:
+class PartitionRestarted(Observed):
     """A simulation event: a server of shared data has restarted, and may have lost writes."""
-
-    store: SimStore
-
-
-Observed: TypeAlias = (
-    NodeStarted
-    | InputHandled
-    | EffectEmitted
-    | StoreServed
-    | TakenDown
-    | StepBegins
-    | StepRan
-    | Reading
-    | WritesLost
-    | WitnessServed
-    | PartitionRestarted
-)

@@ -192,11 +192,9 @@ class PeerStory:
             self._run(rng.uniform(0.5, 5.0))
             world.command(commands.AbortRollout("operator", "errors", rollback=True))
 
-        def unfinished() -> str:
-            record = world.store.state.record
-            return "S61: the job keeps a rollout from ending" if record and record.rollout else ""
-
-        self._until_none(unfinished)
+        self._until_none(
+            lambda: "S61: the job keeps a rollout from ending" if world.rollout else ""
+        )
 
     def _storm(self, _victim: Machine) -> None:
         self._bystanders = []
@@ -224,11 +222,8 @@ class PeerStory:
     # --- checks -----------------------------------------------------------------------------------
 
     def _run(self, duration_s: float, check: Callable[[], None] = lambda: None) -> None:
-        agenda = self.world.agenda
         for _ in range(round(duration_s / _NEWS_S)):
-            until_s = agenda.now_s + _NEWS_S
-            while agenda.run_next(until_s):
-                pass
+            self.world.run_for(_NEWS_S)
             check()
             for bystander in self._bystanders:
                 self._require(bystander, is_offered=True)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.raising.blockers import is_switch_pending
 from peerupgrade.lab.sim.checks.coverage import Coverage
@@ -82,11 +81,11 @@ class Clients:
                 require(f"S49: the version rises, although the release has failed on {name}")
 
     def _check_pipeline(self, world: Hosts) -> None:
-        store, record = world.store, world.store.state.record
+        record = world.store.state.record
         ended = record.rollout_end if record is not None and record.rollout is None else None
         if self.is_green or record is None or ended is None or ended.aborted or ended.rollback:
             return
-        seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
+        seen = world.snapshot()
         if is_switch_pending(seen, seen.now_ms):  # this answer is what is being checked
             return
         self.is_green = True

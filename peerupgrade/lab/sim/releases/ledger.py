@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.explain.why import find_blockers
-from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.kernel import Kernel
@@ -49,9 +47,8 @@ class Ledger:
 
     def last_good(self, world: Hosts) -> int:
         """Return the release that the cluster acts at, or a newer one that is done."""
-        record = world.store.state.record
-        assert has_formed(record)
-        return max(self.done, world.versions.index(record.acting))
+        assert world.acting is not None
+        return max(self.done, world.versions.index(world.acting))
 
     def is_left_behind(self, world: Hosts, machine: Machine) -> bool:
         """True if a machine is older than the last good release, and has nothing to remove.
@@ -84,8 +81,7 @@ class Ledger:
 
     def check_rejected(self, world: Hosts) -> None:
         """Check that `why` names each node that has a release which failed its verify step."""
-        store = world.store
-        seen = snapshot(store.state, store.now_ms(world.agenda.now_s), store.identity)
+        seen = world.snapshot()
         named = {
             one.subject for one in find_blockers(seen, seen.now_ms) if "verify" in one.evidence
         }

@@ -23,7 +23,12 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.clients import Clients
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.programs import FIXED, NEW, OLD, Flaw, Programs
-from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERVISION, Script
+from peerupgrade.lab.sim.releases.script import (
+    CHECK,
+    OPERATOR,
+    Script,
+    draw_agents,
+)
 
 _NOTICE_S = 1.5  # one probe or sample, and its report
 # Tests replay old seeds, which must draw from the same list.
@@ -70,15 +75,8 @@ def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None =
     """Choose a scenario at random, apart from what is given."""
     is_free = flaw is None and mishap is None
     flaw, nodes = flaw or rng.choice(_FIRST_FLAWS), rng.choice((2, 3, 3, 4, 5))
-    supervision = rng.choice((None, SUPERVISION, SUPERVISION))
-    config = WorldConfig(
-        nodes=nodes,
-        bootstrap_expect=nodes,
-        probing=PROBING,
-        supervision=supervision,
-        takes_over=supervision is not None and rng.choice((False, True)),
-        checks=(CHECK,) if flaw is Flaw.FAILS_CHECKS else (),
-    )
+    checks = (CHECK,) if flaw is Flaw.FAILS_CHECKS else ()
+    config = draw_agents(rng, nodes, runs=2, takes_over=1, checks=checks)
     strategy = Strategy(
         budget=rng.choice((1, 1, 2)),
         soak_ms=rng.choice((0, 2000)),
@@ -160,9 +158,7 @@ class ScenarioRun(Script):
                 pass
             case Mishap.REBOOT:
                 self._wait(self._rng.uniform(0.0, 25.0))
-                world.kill(victim)
-                self._wait(2.0)
-                world.revive(victim)
+                self._crash(victim)
             case Mishap.DEAD_HOST:
                 self._lose_host(victim)
             case Mishap.STORE_DOWN:
@@ -176,11 +172,9 @@ class ScenarioRun(Script):
                 self._keep_slot(victim)
 
     def _lose_host(self, victim: Machine) -> None:
-        def rolls_back() -> bool:
-            return self._record.rollout is not None and self._record.rollout.rollback
 
-        self._run_until(lambda: rolls_back() or self._has_stopped())
-        if rolls_back():
+        self._run_until(lambda: self._rolls_back() or self._has_stopped())
+        if self._rolls_back():
             self.world.kill(victim)
             others = [machine for machine in self._machines if machine is not victim]
             self._expect(

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from random import Random
+from typing import Any
 
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.model.checks import Check
@@ -10,6 +12,7 @@ from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.rollout.commands import OperatorCommand
 from peerupgrade.lab.sim.checks.judging import require
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.programs import OLD
@@ -19,6 +22,19 @@ SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=20.0)
 CHECK = Check(name="errors", at_most=0.1, samples=2, interval_s=1.0)
 OPERATOR = "operator"
 _PATIENCE_S = 240.0
+
+
+def draw_agents(rng: Random, nodes: int, runs: int, takes_over: int, **more: Any) -> WorldConfig:
+    """Draw the settings of agents, with the odds that they run their program and take over."""
+    supervision = rng.choice([None, *[SUPERVISION] * runs])
+    return WorldConfig(
+        nodes=nodes,
+        bootstrap_expect=nodes,
+        probing=PROBING,
+        supervision=supervision,
+        takes_over=supervision is not None and rng.choice([False, *[True] * takes_over]),
+        **more,
+    )
 
 
 class Script:
@@ -47,6 +63,14 @@ class Script:
         self.world.downloads.add((name, release))
         self.world.start(machine)
         return machine
+
+    def _crash(self, machine: Machine) -> None:
+        self.world.kill(machine)
+        self._wait(2.0)
+        self.world.revive(machine)
+
+    def _rolls_back(self) -> bool:
+        return self._record.rollout is not None and self._record.rollout.rollback
 
     def _restart_store(self) -> None:
         self.world.store.up = False
@@ -81,8 +105,4 @@ class Script:
         self._run_until(lambda: False, duration_s)
 
     def _run_until(self, reached: Callable[[], bool], limit_s: float = _PATIENCE_S) -> bool:
-        end_s = self.world.agenda.now_s + limit_s
-        while not reached():
-            if not self.world.agenda.run_next(end_s):
-                return False
-        return True
+        return self.world.run_for(limit_s, reached)

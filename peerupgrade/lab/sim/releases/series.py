@@ -8,6 +8,7 @@ module checks how each rollout ends.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from random import Random
 
@@ -22,12 +23,11 @@ from peerupgrade.core.rollout.commands import (
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
-from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.releases.fleet import Fleet
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.ledger import Ledger
 from peerupgrade.lab.sim.releases.programs import OLD, Flaw, Programs
-from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, PROBING, SUPERVISION
+from peerupgrade.lab.sim.releases.script import CHECK, OPERATOR, draw_agents
 
 _VERSIONS = ("1.0", "2.0", "2.1", "3.0", "4.0", "5.0")  # the last is left for a hotfix
 _OFTEN = (Flaw.BREAKS_SHARED, Flaw.FAILS_REQUESTS, Flaw.FAILS_VERIFY, Flaw.EXITS_AT_ONCE)
@@ -41,16 +41,8 @@ class Series(Fleet):
 
     def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:
         nodes = rng.choice((1, 2, 2, 3, 3, 4, 5))
-        supervision = rng.choice((None, SUPERVISION, SUPERVISION))
-        config = WorldConfig(
-            nodes=nodes,
-            bootstrap_expect=nodes,
-            versions=_VERSIONS,
-            probing=PROBING,
-            supervision=supervision,
-            takes_over=supervision is not None and rng.choice((False, True, True)),
-            checks=rng.choice(((), (), (), (CHECK,))),
-        )
+        config = draw_agents(rng, nodes, runs=2, takes_over=2, versions=_VERSIONS)
+        config = replace(config, checks=rng.choice(((), (), (), (CHECK,))))
         self._ledger = Ledger()
         super().__init__(Hosts(config, rng, self._ledger.observe, tracing=tracing), coverage)
         self._flaws = {release: rng.choice(_FLAWS) for release in range(1, rng.randint(2, 4) + 1)}
@@ -156,9 +148,7 @@ class Series(Fleet):
             if first.version == release and world.programs.works(first):  # so that it is in place
                 self._restart(victim, down_s=40.0)
         else:
-            world.kill(victim)
-            self._wait(2.0)
-            world.revive(victim)
+            self._crash(victim)
         return True
 
     def _attend(self, release: int, strategy: Strategy, *, is_calm: bool) -> None:
@@ -167,9 +157,8 @@ class Series(Fleet):
         has_doubts = strategy.bake_ms > 0 and self._chance(0.3)  # once it has reached every node
 
         def needs_operator() -> bool:
-            rollout = self._record.rollout
-            is_back = rollout is not None and rollout.rollback
-            return self._has_stopped() or is_back or (has_doubts and self._all_serve(release))
+            is_doubted = has_doubts and self._all_serve(release)
+            return self._has_stopped() or self._rolls_back() or is_doubted
 
         for pauses in range(3):
             has_stalled = not self._run_until(needs_operator, _STALLED_S)
@@ -244,7 +233,8 @@ class Series(Fleet):
             if not flaw.is_harmless or self._chance(0.15):
                 self._downgrade(release, good)
         elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
-            self._roll_back_late(release)
+            if world.command(AbortRollout(OPERATOR, rollback=True)):  # unless no node has it
+                self._follow_back(release)
         elif not end.aborted and (self._all_have(release) or not end.all_left_out):
             ledger.done = release  # although nodes were skipped
 
@@ -259,10 +249,6 @@ class Series(Fleet):
         self._run_until(lambda: self._record.rollout is not None, 10.0)
         self._follow_back(release)
 
-    def _roll_back_late(self, release: int) -> None:
-        if self.world.command(AbortRollout(OPERATOR, rollback=True)):  # unless no node has it
-            self._follow_back(release)
-
     def _follow_back(self, release: int) -> None:
         self._ledger.given_up.add(release)
         self._await_end()
@@ -272,9 +258,6 @@ class Series(Fleet):
             if machine.name in self._skipped and self._ledger.is_left_behind(self.world, machine)
         }
         self._check_back()
-
-    def _has_any(self, release: int) -> bool:
-        return any(machine.version == release for machine in self._machines)
 
     def _all_have(self, release: int) -> bool:
         return all(machine.version == release for machine in self._machines)
@@ -293,7 +276,8 @@ class Series(Fleet):
         That pause is right only if no node has kept the good release. Nothing then tells this case
         from a broken good release, and going on would stop the only nodes that serve.
         """
-        if flaw is not Flaw.BREAKS_OLD or self._has_any(self._ledger.last_good(self.world)):
+        good = self._ledger.last_good(self.world)
+        if flaw is not Flaw.BREAKS_OLD or any(one.version == good for one in self._machines):
             return
         for _ in self._machines:
             self._run_until(self._has_stopped)

@@ -18,11 +18,10 @@ from peerupgrade.core.rollout.commands import AbortRollout, SkipNode, StartRollo
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
-from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.hosts import Hosts, Source
 from peerupgrade.lab.sim.releases.programs import NEW, OLD, Flaw, Programs
-from peerupgrade.lab.sim.releases.script import OPERATOR, PROBING, SUPERVISION, Script
+from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents
 
 _FLAWS = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY, Flaw.HANGS_LATER)
 _WATCHED_S = 100.0  # hosts that serve before their turn prove nothing
@@ -42,15 +41,9 @@ class Unattended(Script):
     """One generated story of a way back."""
 
     def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:
-        nodes, supervision = rng.choice((2, 3, 4)), rng.choice((None, SUPERVISION))
-        config = WorldConfig(
-            nodes=nodes,
-            bootstrap_expect=nodes,
-            probing=PROBING,
-            supervision=supervision,
-            takes_over=supervision is not None and rng.choice((False, True)),
-            prepares=frozenset([_LATE, *(f"n{index}" for index in range(nodes))]),
-        )
+        nodes = rng.choice((2, 3, 4))
+        prepares = frozenset([_LATE, *(f"n{index}" for index in range(nodes))])
+        config = draw_agents(rng, nodes, runs=1, takes_over=1, prepares=prepares)
         super().__init__(Hosts(config, rng, lambda _world, _what: None, tracing=tracing))
         self._coverage = coverage
         self._way: Way = rng.choice([*Way, Way.AUTOMATIC, Way.ROLLBACK])
@@ -88,9 +81,7 @@ class Unattended(Script):
     def _go_back(self) -> None:
         match self._way:
             case Way.AUTOMATIC:
-                self._run_until(
-                    lambda: bool(self._record.rollout and self._record.rollout.rollback)
-                )
+                self._run_until(self._rolls_back)
             case Way.ROLLBACK:
                 self._wait(self._rng.uniform(0.0, 20.0))
                 self._order(AbortRollout(OPERATOR, rollback=True))
@@ -109,9 +100,7 @@ class Unattended(Script):
             case "death":
                 world.kill(victim)
             case "reboot":
-                world.kill(victim)
-                self._wait(2.0)
-                world.revive(victim)
+                self._crash(victim)
             case "store":
                 self._restart_store()
             case _:
