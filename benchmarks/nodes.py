@@ -18,7 +18,7 @@ from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.lab.loadtest.faults import FaultWorker
-from peerupgrade.lab.loadtest.marks import noted
+from peerupgrade.lab.loadtest.marks import NOTES, noted
 from peerupgrade.lab.loadtest.worker import run_nodes
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
@@ -90,6 +90,10 @@ class Worker(FaultWorker):
         command = StartRollout(parse_version(version), "benchmark", strategy=strategy)
         await self.nodes[name].operations.run_command(command)
         return 0
+
+    async def admitted(self) -> list[float]:
+        """Return the monotonic time at which each node was last admitted, or 0 if not yet."""
+        return [NOTES[name].admitted_s for name in self.nodes]
 
     async def epoch(self, name: str) -> int:
         """Return how often the cluster has had another master."""

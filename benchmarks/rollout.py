@@ -104,11 +104,17 @@ async def _beside_ansible(run: Run) -> Figures:
             version, first = f"{trial + 2}.0", crowd.workers[0]
             began_s = time.monotonic()
             await first.ask("start_rollout", name=first.names[0], version=version, percent=1)
-            await crowd.complete(version)
+            await crowd.until(partial(crowd.all, "complete", version=version), "have completed")
             ours.append(time.monotonic() - began_s)
     figures = {**run.note("one_by_one", ours, "s"), **run.note("ansible", theirs, "s")}
     ratio = figures["one_by_one_median_s"] / figures["ansible_median_s"]
     return {**figures, "one_by_one_of_ansible": ratio}
+
+
+async def _sent_bytes(place: StorePlace) -> int:
+    async with place.connection() as connection:
+        text: str = await connection.ask("INFO", "stats")
+    return int(text.partition("total_net_output_bytes:")[2].split()[0])
 
 
 async def _rollout(
@@ -131,7 +137,7 @@ async def _rollout(
         await crowd.all_operate("1.0")
         ask = partial(made[0].ask, name=_MASTER)
         epoch = await ask("epoch")
-        cpu_s, sent = await made[0].ask("cpu_s"), await place.sent_bytes()
+        cpu_s, sent = await made[0].ask("cpu_s"), await _sent_bytes(place)
         began_s = time.monotonic()
         await ask("start_rollout", version="2.0", percent=percent)
         scrape_s = began_s
@@ -147,7 +153,7 @@ async def _rollout(
             "ms_per_node": 1000 * took_s / nodes,
             "master_cpu_ms_per_node": 1000 * (await made[0].ask("cpu_s") - cpu_s) / nodes,
             "commits": sum(calls.get("Commit", 0) for calls in await crowd.ask("calls")),
-            "kib_per_node": (await place.sent_bytes() - sent) / 1024 / nodes,
+            "kib_per_node": (await _sent_bytes(place) - sent) / 1024 / nodes,
             # Another node becomes master once, when the master itself is upgraded.
             "masters_lost": max(0, await ask("epoch") - epoch - 1),
         }

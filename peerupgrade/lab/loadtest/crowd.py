@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 from math import inf
 from typing import Any
@@ -119,21 +120,11 @@ class Crowd:
 
     async def all_operate(self, version: str) -> None:
         """Wait until all nodes of the load test are serving, and behave as `version`."""
+        await self.until(partial(self.all, "operate_at", version=version), f"operate at {version}")
 
-        async def reached() -> bool:
-            return all(
-                operating == version for share in await self.ask("operating") for operating in share
-            )
-
-        await self.until(reached, f"operate at {version}")
-
-    async def complete(self, version: str) -> None:
-        """Wait until all nodes of the load test know that the upgrade to `version` is complete."""
-
-        async def reached() -> bool:
-            return all(await self.ask("complete", version=version))
-
-        await self.until(reached, f"know that {version} is complete")
+    async def all(self, question: str, **what: Any) -> bool:
+        """Return whether all worker processes answer a question with yes."""
+        return all(await self.ask(question, **what))
 
     async def marks(self, version: str) -> Marks:
         """Return `NodeWorker.marks` of all nodes, on the monotonic clock of this process."""

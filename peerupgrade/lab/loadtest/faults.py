@@ -14,7 +14,7 @@ import shutil
 import signal
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -24,7 +24,7 @@ from typing import Any
 
 from msgspec import structs
 
-from peerupgrade.adapters.ports import Bus, Store
+from peerupgrade.adapters.ports import Store
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.broadcasts import (
     Broadcast,
@@ -107,22 +107,16 @@ class _FaultyStore(StoreFilter):
         return reply
 
 
-class _FaultyBus(BusFilter):
-    def __init__(self, bus: Bus, name: str) -> None:
-        super().__init__(bus)
-        self._name = name
-
-    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
-        faults = _FAULTS[self._name]
-        if faults.block_s and isinstance(message, RecordChanged) and message.record.is_raising:
-            time.sleep(faults.block_s)
-            for name, other in _FAULTS.items():  # they all share this event loop
-                other.block_s = 0.0
-                _strike(name)
-        if faults.is_cut and isinstance(message, Subscribed | StoreUnverified):
-            faults.is_cut = False  # after a real outage, the raise needs this node again
-        if not faults.is_cut or isinstance(message, MemberMessage):
-            receive(message)
+def _arrives(name: str, message: Broadcast) -> bool:
+    faults = _FAULTS[name]
+    if faults.block_s and isinstance(message, RecordChanged) and message.record.is_raising:
+        time.sleep(faults.block_s)
+        for other, of_other in _FAULTS.items():  # they all share this event loop
+            of_other.block_s = 0.0
+            _strike(other)
+    if faults.is_cut and isinstance(message, Subscribed | StoreUnverified):
+        faults.is_cut = False  # after a real outage, the raise needs this node again
+    return not faults.is_cut or isinstance(message, MemberMessage)
 
 
 class FaultWorker(NodeWorker):
@@ -140,7 +134,7 @@ class FaultWorker(NodeWorker):
     async def _connect(self, settings: Settings) -> AsyncIterator[tuple[Ports, list[RedisLink]]]:
         async with noted(settings) as (ports, links):
             store = _FaultyStore(ports.store, self._made.pop(settings.name))
-            bus = _FaultyBus(ports.bus, settings.name)
+            bus = BusFilter(ports.bus, partial(_arrives, settings.name))
             # The cluster's name is new, so it need not wait for the leases of earlier members.
             yield replace(ports, store=store, bus=bus, is_new_cluster=True), links
 
@@ -157,9 +151,9 @@ class FaultWorker(NodeWorker):
         for home in {Path(node.settings.state_dir).parent for node in self.nodes.values()}:
             shutil.rmtree(home, ignore_errors=True)
 
-    def is_cut(self, name: str) -> bool:
-        """True if a fault keeps this node from reaching the store."""
-        return _FAULTS[name].is_cut
+    async def _check(self, node: Node) -> None:
+        if not _FAULTS[node.settings.name].is_cut:  # or the test itself keeps it from the store
+            await super()._check(node)
 
     async def arm(self, names: list[str], **faults: Any) -> None:
         """Give the named nodes of this process the fields of `Faults`."""

@@ -83,44 +83,37 @@ class NotedStore(StoreFilter):
         """Count a request, and time admissions, elections, decisions and confirmations."""
         notes = self._notes
         notes.calls[type(request).__name__] += 1
-        match request:
-            case Admit(installed=installed):
-                self._installed = installed
-                notes.mark(installed, "asked")
-                reply = await self._store.call(request)
-                if isinstance(reply, Admitted):
-                    notes.mark(installed, "admitted")
-                    notes.admitted_s = time.monotonic()
-            case Attach(member=member):  # after an outage, it replaces an admission or a report
-                self._installed = member.installed
-                notes.mark(member.installed, "asked")
-                reply = await self._store.call(request)
-                if isinstance(reply, Attached):
-                    notes.mark(member.installed, "admitted")
-                    notes.mark(member.operating, "confirmed")
-                    notes.admitted_s = time.monotonic()
-            case Commit(record=record, kind=kind):
-                notes.mark(record.floor, f"asks for {kind}")
-                reply = await self._store.call(request)
-                if isinstance(reply, Done):
-                    notes.mark(record.floor, f"committed {kind}")
-                    notes.lacks_replicas = not reply.durable
-            case Report(operating=operating):
-                reply = await self._store.call(request)
-                if isinstance(reply, Done):
-                    notes.mark(operating, "confirmed")
+        # After an outage, `Attach` replaces an admission or a report.
+        if isinstance(request, Admit | Attach):
+            member = request.member if isinstance(request, Attach) else request
+            self._installed = member.installed
+            notes.mark(member.installed, "asked")
+        elif isinstance(request, Commit):
+            notes.mark(request.record.floor, f"asks for {request.kind}")
+        installed, reply = self._installed, await self._store.call(request)
+        if isinstance(reply, Admitted | Attached):
+            notes.mark(installed, "admitted")
+            notes.admitted_s = time.monotonic()
+        match request, reply:
+            case Attach(member=member), Attached():
+                notes.mark(member.operating, "confirmed")
+            case Report(operating=operating), Done():
+                notes.mark(operating, "confirmed")
+            case Commit(record=record, kind=kind), Done(durable=durable):
+                notes.mark(record.floor, f"committed {kind}")
+                notes.lacks_replicas = not durable
+            case _, Claimed():
+                notes.claimed_s = time.monotonic()
             case _:
-                reply = await self._store.call(request)
-                if isinstance(reply, Claimed):
-                    notes.claimed_s = time.monotonic()
+                pass
         return reply
 
 
 class BusFilter:
-    """A base for wrappers that see, and may drop, the broadcasts that a node receives."""
+    """A wrapper that lets a node receive only the broadcasts for which `passes` is true."""
 
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
+    def __init__(self, bus: Bus, passes: Callable[[Broadcast], bool]) -> None:
+        self._bus, self._passes = bus, passes
 
     @property
     def failure(self) -> Failed | None:
@@ -133,29 +126,17 @@ class BusFilter:
         return self._bus.failing_s
 
     async def listen(self, receive: Callable[[Broadcast], None], *, members: bool) -> None:
-        """Subscribe to the store's broadcasts, and send each through `pass_on` to `receive`."""
-        await self._bus.listen(partial(self.pass_on, receive), members=members)
-
-    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
-        """Handle one broadcast; a subclass decides whether to pass it to `receive`."""
-        raise NotImplementedError
+        """Subscribe to the store's broadcasts."""
+        await self._bus.listen(lambda m: receive(m) if self._passes(m) else None, members=members)
 
 
-class NotedBus(BusFilter):
-    """A wrapper for a node's subscription to broadcasts that records when they arrive."""
-
-    def __init__(self, bus: Bus, notes: NodeTimes) -> None:
-        super().__init__(bus)
-        self._notes = notes
-
-    def pass_on(self, receive: Callable[[Broadcast], None], message: Broadcast) -> None:
-        """Record when a broadcast about the cluster or a member arrived, and pass it on."""
-        if isinstance(message, RecordChanged):
-            record = message.record
-            self._notes.mark(record.acting, "settled" if record.is_settled else "received")
-        elif isinstance(message, MemberChanged) and message.member is not None:
-            self._notes.mark(message.member.installed, f"saw {message.id}")
-        receive(message)
+def _note_arrival(notes: NodeTimes, message: Broadcast) -> bool:
+    if isinstance(message, RecordChanged):
+        record = message.record
+        notes.mark(record.acting, "settled" if record.is_settled else "received")
+    elif isinstance(message, MemberChanged) and message.member is not None:
+        notes.mark(message.member.installed, f"saw {message.id}")
+    return True
 
 
 class NotedDisk:
@@ -184,5 +165,5 @@ async def noted(settings: Settings) -> AsyncIterator[tuple[Ports, list[RedisLink
         # Threads of a process with hundreds of nodes would wait for each other.
         shares = is_in_memory(Path(settings.state_dir))
         writer = DirectWriter() if shares else ports.writer
-        bus = NotedBus(ports.bus, notes)
+        bus = BusFilter(ports.bus, partial(_note_arrival, notes))
         yield replace(ports, store=store, bus=bus, disk=disk, writer=writer), links

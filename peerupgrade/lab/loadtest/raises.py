@@ -93,19 +93,8 @@ async def start_bare(crowd: Crowd) -> None:
     These "bare" nodes switch versions without any safety checks, but in four round trips.
     """
     cluster, nodes = crowd.place.new_cluster(), len(crowd.names)
-    await asyncio.gather(
-        *(
-            worker.ask(
-                "start_bare",
-                store=crowd.place.url,
-                cluster=cluster,
-                nodes=nodes,
-                count=len(worker.names),
-                home=str(crowd.place.home / cluster / str(number)),
-            )
-            for number, worker in enumerate(crowd.workers)
-        )
-    )
+    home = str(crowd.place.home / cluster)
+    await crowd.ask("start_bare", store=crowd.place.url, cluster=cluster, nodes=nodes, home=home)
 
 
 async def bare_raise(crowd: Crowd) -> float:

@@ -166,7 +166,8 @@ class StorePlace:
                 if connection is None:
                     connection = await self._link().connect()
                     stack.push_async_callback(connection.aclose)
-                text = await _info(connection)
+                asked = (connection.ask("INFO", part) for part in _SECTIONS)
+                text = "".join(await asyncio.gather(*asked))
                 facts = _facts(text)
                 if facts.commands < latest:  # somebody has reset the counters
                     return None
@@ -179,12 +180,6 @@ class StorePlace:
 
         async with stack:
             yield read
-
-    async def sent_bytes(self) -> int:
-        """Return how many bytes the store's server has sent since it was started."""
-        async with self.connection() as connection:
-            text: str = await connection.ask("INFO", "stats")
-        return int(text.partition("total_net_output_bytes:")[2].split()[0])
 
     async def warn_of_evictions(self, before: StoreFacts | None) -> None:
         """Log it if the store has deleted keys since an earlier reading, for lack of memory."""
@@ -222,10 +217,6 @@ class StorePlace:
         except PeerUpgradeError as error:
             return error.message
         return ""
-
-
-async def _info(connection: StoreConnection) -> str:
-    return "".join(await asyncio.gather(*(connection.ask("INFO", part) for part in _SECTIONS)))
 
 
 def _facts(text: str) -> StoreFacts:

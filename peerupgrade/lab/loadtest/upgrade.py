@@ -73,7 +73,7 @@ async def upgrade(crowd: Crowd, version: str, scenario: Scenario, *, leads: bool
         ordered_s = time.monotonic()
         await scenario.upgrade_last(crowd, version)
         cpu_s = sum(await crowd.ask("cpu_s")) - cpu_s
-        has_converged, witness = partial(_all, crowd, "has_converged"), crowd.worker_of(last)
+        has_converged, witness = partial(crowd.all, "has_converged"), crowd.worker_of(last)
         has_ended = await crowd.reaches(has_converged, crowd.patience_s)
         if not has_ended and await witness.ask("outage_s"):
             has_ended = await crowd.reaches(has_converged, crowd.recovery_s)
@@ -107,10 +107,6 @@ async def _upgrade_others(crowd: Crowd, version: str) -> None:
 
     await crowd.until(admitted, f"were admitted with {version}")
     await crowd.gossip_agrees()
-
-
-async def _all(crowd: Crowd, question: str) -> bool:
-    return all(await crowd.ask(question))
 
 
 def decided_s(marks: Marks) -> float:

@@ -125,7 +125,7 @@ class NodeWorker:
                 if heartbeat and heartbeat.number and heartbeat.installed == self._version:
                     notes.mark(heard := self._version, "heard")
 
-        node.on_acting(partial(_called, notes))
+        node.on_acting(lambda version, _previous: notes.mark(version, "called"))
         internals.after_input.append(look)
         if name == self._witness:
             internals.after_input.append(partial(self._note_outage, node))
@@ -212,10 +212,6 @@ class NodeWorker:
         """Return the time on the monotonic clock."""
         return time.monotonic()
 
-    def is_cut(self, _name: str) -> bool:
-        """True if the test keeps a node from reaching the store, which only a subclass does."""
-        return False
-
     async def _begin(self, node: Node, whole: bool) -> None:
         await node.start()
         if whole:
@@ -227,12 +223,10 @@ class NodeWorker:
                 await asyncio.sleep(_BETWEEN_S)
                 await self._check(self.nodes[name])
 
-    async def check(self) -> int:
-        """Raise the `PeerUpgradeError` of any node that cannot continue; otherwise return 0."""
-        for name, node in self.nodes.items():
-            if not self.is_cut(name):
-                await self._check(node)
-        return 0
+    async def check(self) -> None:
+        """Raise the `PeerUpgradeError` of any node that cannot continue."""
+        for node in self.nodes.values():
+            await self._check(node)
 
     async def _check(self, node: Node) -> None:
         operations = node.operations
@@ -250,9 +244,9 @@ class NodeWorker:
             if is_full or time.monotonic() >= self._failing_s + self._endures_s:
                 raise UnavailableError(self._failure)
 
-    async def operating(self) -> list[str | None]:
-        """Return the version that each node behaves as now, or None for one that does not serve."""
-        return [node.operating for node in self.nodes.values()]
+    async def operate_at(self, version: str) -> bool:
+        """Return whether all nodes of this process serve, and behave as `version`."""
+        return all(node.operating == version for node in self.nodes.values())
 
     async def complete(self, version: str) -> bool:
         """Return whether all nodes of this process know that the upgrade to `version` is done."""
@@ -289,20 +283,15 @@ class NodeWorker:
         """Return the monotonic times of a switch, by node and by event, such as "confirmed"."""
         return {name: NOTES[name].marks[version] for name in self.nodes}
 
-    async def forget(self) -> int:
-        """Delete the event times that this process has recorded for all versions, and return 0."""
+    async def forget(self) -> None:
+        """Delete the event times that this process has recorded for all versions."""
         for notes in NOTES.values():
             notes.marks.clear()
         self._outage_s, self._failing_s = 0.0, None
-        return 0
 
     async def masters(self) -> dict[str, float]:
         """Return the monotonic time at which each node last became master, or 0 if never."""
         return {name: NOTES[name].claimed_s for name in self.nodes}
-
-    async def admitted(self) -> list[float]:
-        """Return the monotonic time at which each node was last admitted, or 0 if not yet."""
-        return [NOTES[name].admitted_s for name in self.nodes]
 
     async def calls(self) -> dict[str, int]:
         """Return how many requests of each kind this process's nodes have sent to the store."""
@@ -314,14 +303,13 @@ class NodeWorker:
 
     # --- the limit --------------------------------------------------------------------------------
 
-    async def start_bare(self, store: str, cluster: str, nodes: int, count: int, home: str) -> int:
-        """Start `count` of all the `BareNodes` in this process, and return `count`."""
+    async def start_bare(self, store: str, cluster: str, nodes: int, home: str) -> None:
+        """Start as many of all the `BareNodes` as this process has real nodes."""
         if hasattr(self, "_bare"):
             await self._bare.aclose()
         self._bare = BareNodes(store, cluster, nodes)
-        await self._bare.start(count, Path(home))
+        await self._bare.start(len(self.nodes), Path(home, str(os.getpid())))
         gc.freeze()  # otherwise the nodes would be slower beside them
-        return count
 
     async def raise_bare(self) -> float:
         """Lead all minimal comparison nodes through one switch; return its monotonic start time."""
@@ -337,10 +325,6 @@ def _busy_so_far_s() -> float:
     with suppress(OSError):
         return time.process_time() + int(Path("/proc/self/schedstat").read_text().split()[1]) / 1e9
     return time.process_time()
-
-
-def _called(notes: NodeTimes, version: str, _previous: str | None) -> None:
-    notes.mark(version, "called")
 
 
 def run_nodes(make: type[NodeWorker]) -> None:
