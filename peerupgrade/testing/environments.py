@@ -14,19 +14,19 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
 from multiprocessing import Pipe
 from typing import Any
 
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.posix import require_posix
 from peerupgrade.core.messages.broadcasts import Broadcast
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.errors import NodeError
 from peerupgrade.testing.local_cluster import store_clock_ms
-from peerupgrade.testing.memory import MemoryCluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,15 +156,9 @@ class ReleaseProcess:
 @contextmanager
 def release_processes(releases: Iterable[object]) -> Iterator[Mapping[Installed, ReleaseProcess]]:
     """During the block, run a child process for each `Installed` release; yield them by release."""
-    processes: dict[Installed, ReleaseProcess] = {}
-    try:
-        for release in releases:
-            if isinstance(release, Installed) and release not in processes:
-                processes[release] = ReleaseProcess(release)
-        yield processes
-    finally:
-        for process in processes.values():
-            process.close()
+    installed = dict.fromkeys(release for release in releases if isinstance(release, Installed))
+    with ExitStack() as stack:
+        yield {one: stack.enter_context(closing(ReleaseProcess(one))) for one in installed}
 
 
 class InstalledCluster:

@@ -16,7 +16,6 @@ from pathlib import Path
 
 from peerupgrade.base.reading.footprint import read_footprint
 from peerupgrade.core.model.schemes import Scheme
-from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, NotFoundError, VersionError
 from peerupgrade.testing.revisions import assigned, unlabelled
 
@@ -89,16 +88,10 @@ class Releases:
             return Problem.UNKNOWN
         if self.installed and version > self.scheme.parse(self.installed):
             return Problem.FUTURE
-        if self._is_dead(gate, version):
+        may_be_dead = self.lowest_supported and gate.call not in _LASTING
+        if may_be_dead and version <= self.scheme.parse(self.lowest_supported):
             return Problem.DEAD
         return gate.problem
-
-    def _is_dead(self, gate: Gate, version: Version) -> bool:
-        return (
-            bool(self.lowest_supported)
-            and gate.call not in _LASTING
-            and version <= self.scheme.parse(self.lowest_supported)
-        )
 
 
 def find_gates(paths: Iterable[Path], releases: Releases) -> list[Gate]:
@@ -156,13 +149,9 @@ def _collections(tree: ast.Module) -> Iterator[str]:
     """Yield the names that are assigned the result of a call such as `node.collection(...)`."""
     for node in ast.walk(tree):
         match node:
-            case (
-                ast.Assign(targets=[target], value=ast.Call(func=ast.Attribute(attr="collection")))
-                | ast.AnnAssign(
-                    target=target, value=ast.Call(func=ast.Attribute(attr="collection"))
-                )
-            ):
-                yield _name(target)
+            case ast.Assign([target], ast.Call(func)) | ast.AnnAssign(target, _, ast.Call(func)):
+                if isinstance(func, ast.Attribute) and func.attr == "collection":
+                    yield _name(target)
             case _:
                 pass
 
@@ -283,9 +272,7 @@ class _Finder:
                     self._modules[alias.asname or alias.name] = self._imported(
                         alias.name.split("."), 0
                     )
-            case ast.Assign(targets=[target], value=value):
-                self._learn_assignment(target, value)
-            case ast.AnnAssign(target=target, value=ast.expr() as value):
+            case ast.Assign([target], value) | ast.AnnAssign(target, value=ast.expr() as value):
                 self._learn_assignment(target, value)
             case ast.FunctionDef() if any(
                 _is_cache(decorator) for decorator in node.decorator_list
@@ -329,5 +316,4 @@ class _Finder:
 
 def _is_cache(decorator: ast.expr) -> bool:
     function = decorator.func if isinstance(decorator, ast.Call) else decorator
-    name = function.attr if isinstance(function, ast.Attribute) else getattr(function, "id", "")
-    return name in ("cache", "lru_cache", "cached_property")
+    return _name(function) in ("cache", "lru_cache", "cached_property")

@@ -18,6 +18,7 @@ from itertools import count
 from multiprocessing.connection import Connection
 from typing import Any
 
+from peerupgrade.adapters.memory import MemoryDisk, Receive
 from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.messages.broadcasts import Broadcast, FloorAcknowledged
 from peerupgrade.core.messages.effects import PersistedState
@@ -25,7 +26,6 @@ from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Request
 from peerupgrade.testing.local_cluster import Cluster
-from peerupgrade.testing.memory import MemoryDisk, Receive
 from peerupgrade.testing.programs import of_rolling
 from peerupgrade.testing.reach import Reach
 from peerupgrade.testing.virtual_time import JumpingSelector, VirtualTimeLoop
@@ -103,6 +103,7 @@ class _Host:
         self._release = release
         self._store = _Store(connection)
         self._cluster = Cluster(seed, self._store)
+        self.downgrade, self.release_hold = self._cluster.downgrade, self._cluster.release_hold
         self._shared: dict[str, Any] = {}
         self._reach: Reach | None = None
         self._clock = _Clock(self._rest)
@@ -182,14 +183,6 @@ class _Host:
         """Kill a node, and return its saved state."""
         await self._cluster.crash(name)
         return self._cluster.disks[name].state
-
-    async def downgrade(self, version: str) -> None:
-        """Lower the test cluster's acting version, and wait until all nodes have confirmed it."""
-        await self._cluster.downgrade(version)
-
-    async def release_hold(self) -> None:
-        """Let the acting version rise again after a downgrade, which keeps it from rising."""
-        await self._cluster.release_hold()
 
 
 def _portable(error: Exception) -> Exception:

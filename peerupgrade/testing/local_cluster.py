@@ -8,6 +8,14 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from random import Random
 from typing import Any, TypeAlias
 
+from peerupgrade.adapters.memory import (
+    MemoryBus,
+    MemoryCluster,
+    MemoryDisk,
+    MemoryLockServer,
+    MemoryStore,
+    Server,
+)
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.core.messages.requests import ReleaseHold
 from peerupgrade.core.raising.downgrade import RequestDowngrade
@@ -16,15 +24,7 @@ from peerupgrade.runtime.driving.disk_writer import DirectWriter
 from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.settings import Settings
-from peerupgrade.testing.memory import (
-    MemoryBus,
-    MemoryCluster,
-    MemoryConnection,
-    MemoryDisk,
-    MemoryLockServer,
-    MemoryStore,
-    Server,
-)
+from peerupgrade.testing.memory import MemoryConnection
 from peerupgrade.testing.programs import running
 from peerupgrade.testing.standstill import PATIENCE_S, Standstill
 from peerupgrade.testing.virtual_time import VirtualTimeLoop

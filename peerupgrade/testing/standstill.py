@@ -22,6 +22,7 @@ from time import monotonic  # bound now, because tests may replace the clocks of
 from types import FrameType
 from typing import Any
 
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.model.snapshot import Snapshot
@@ -29,7 +30,6 @@ from peerupgrade.core.reasons import cluster_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.runtime.life import conditions
 from peerupgrade.runtime.node import Node
-from peerupgrade.testing.memory import MemoryCluster
 from peerupgrade.testing.virtual_time import VirtualTimeLoop
 
 PATIENCE_S = 10.0

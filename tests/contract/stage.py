@@ -14,6 +14,7 @@ from types import SimpleNamespace
 
 from msgspec import structs
 
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.memory_store import StoreState, execute, execute_lock
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.keys import Keys
@@ -45,7 +46,6 @@ from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.schemes import PEP440, parse_version
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.model.versions import Version
-from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
 from tests.support.shims import IS_ANONYMOUS
 from tests.support.values import field_names, is_value, replace

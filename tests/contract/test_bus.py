@@ -10,6 +10,7 @@ import pytest
 
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.memory_store import StoreState
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.client import StoreClient
@@ -17,7 +18,6 @@ from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.core.messages.broadcasts import LockReleased, MasterHeartbeat, Subscribed
 from peerupgrade.core.messages.requests import Init
 from peerupgrade.errors import UnavailableError
-from peerupgrade.testing.memory import MemoryCluster
 from tests.support.operator_client import operator_client
 from tests.support.server import HELLO, answering
 from tests.support.store_link import link_to

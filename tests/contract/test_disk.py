@@ -11,11 +11,11 @@ from contextlib import closing
 import pytest
 
 from peerupgrade.adapters.disk import FileDisk
+from peerupgrade.adapters.memory import MemoryDisk
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import ConfigError, DataError
-from peerupgrade.testing.memory import MemoryDisk
 
 MEMORY = PersistedState(
     "t", ("p", "o"), "t", 3, ClusterRecord("g", 4, 5, acting=parse_version("1.0")), 6

@@ -9,13 +9,13 @@ import time
 import pytest
 
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, ReleaseLock
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.testing.memory import MemoryCluster
 
 TTL_S = 1.0
 _LIBRARY_S = 2.0  # a client that tries again by itself takes longer; a busy machine does not

@@ -15,6 +15,7 @@ from redis.exceptions import RedisError
 
 from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.store import RedisStore
@@ -45,7 +46,6 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.testing.memory import MemoryCluster
 from tests.adapters import topologies
 from tests.contract.test_lock import answered
 from tests.guide.blocks import blocks

@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.memory_store import execute
 from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.partition_requests import latest_placing
@@ -38,7 +39,6 @@ from peerupgrade.core.raising.blockers import all_blockers, conversion_blockers
 from peerupgrade.core.raising.downgrade import obstacles
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.errors import ConfigError, RefusedError
-from peerupgrade.testing.memory import MemoryCluster
 from tests.core.builders import member, record, snapshot
 from tests.support.values import replace
 
