@@ -6,8 +6,13 @@ import asyncio
 from collections.abc import Callable
 
 from peerupgrade.adapters.memory import (
+    MemoryBus,
     MemoryCluster,
+    MemoryDisk,
+    MemoryLockServer,
+    MemoryStore,
     Receive,
+    Server,
 )
 from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.messages.broadcasts import (
@@ -18,6 +23,17 @@ from peerupgrade.core.messages.broadcasts import (
 from peerupgrade.core.messages.locks import LockReply, LockRequest
 from peerupgrade.core.messages.replies import Failed, Reply
 from peerupgrade.core.messages.requests import Request
+
+__all__ = [
+    "MemoryBus",
+    "MemoryCluster",
+    "MemoryConnection",
+    "MemoryDisk",
+    "MemoryLockServer",
+    "MemoryStore",
+    "Receive",
+    "Server",
+]
 
 
 class MemoryConnection:
