@@ -38,7 +38,32 @@ from peerupgrade.adapters.redis.preflight import read_info
 from peerupgrade.adapters.redis.receipts import IDENTIFY, RedisReceipts
 from peerupgrade.adapters.redis.replicas import Replicas
 from peerupgrade.adapters.redis.scripts import Script
-from peerupgrade.core.messages import replies, requests
+from peerupgrade.core.messages.replies import (
+    DataReply,
+    Fetched,
+    Imported,
+    Mismatch,
+    NoShare,
+    NothingToConvert,
+    Removed,
+    Scanned,
+    Share,
+    Stale,
+    Unmoved,
+    Written,
+)
+from peerupgrade.core.messages.requests import (
+    Convert,
+    DocumentRequest,
+    Fetch,
+    Import,
+    Origin,
+    Put,
+    Remove,
+    Scan,
+    StoredDocument,
+    Write,
+)
 from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.errors import DataError
 
@@ -52,7 +77,7 @@ _CONVERT_PART = Script(
 )
 _MAGIC = b"pu1"
 _HINT = "check whether another program uses the same keys"
-_MISSING = requests.StoredDocument("", 0, b"")
+_MISSING = StoredDocument("", 0, b"")
 _CLOCK_VALID_MS = 60_000  # then the difference of the clocks is measured again
 
 _PAGE_BYTES, _FIRST_PAGE = 2_000_000, 50
@@ -109,7 +134,7 @@ class RedisData:
         self._processes = WeakKeyDictionary[Commands, str]()
         self._page_max: dict[str, int] = {}  # documents of each collection that are read at once
 
-    async def call(self, request: requests.DocumentRequest) -> replies.DataReply:
+    async def call(self, request: DocumentRequest) -> DataReply:
         """Send a request about shared data to the server, at most once, and return the reply.
 
         Raises:
@@ -117,51 +142,45 @@ class RedisData:
             DataError: The stored data is invalid.
             ConfigError: The settings are wrong.
         """
-        if isinstance(request, requests.Import):
+        if isinstance(request, Import):
             async with self._copier.use("copy records") as connection:
                 reply = await self._import(connection.binary, request)
                 await self._copier.confirm(connection)  # mutant: copy failover
                 return reply
-        is_page = isinstance(request, (requests.Scan, requests.Convert)) or (
-            isinstance(request, requests.Fetch) and len(request.keys) > _FIRST_PAGE
+        is_page = isinstance(request, (Scan, Convert)) or (
+            isinstance(request, Fetch) and len(request.keys) > _FIRST_PAGE
         )
         client = self._pages if is_page else self._small
         async with client.use(type(request).__name__.lower()) as connection:
             reply = await self._ask(connection.binary, request)
-            if not isinstance(request, requests.Fetch | requests.Scan):
+            if not isinstance(request, Fetch | Scan):
                 await client.confirm(connection)  # mutant: write failover
             return reply
 
     async def _ask(
-        self,
-        connection: Commands,
-        request: requests.Write
-        | requests.Fetch
-        | requests.Scan
-        | requests.Remove
-        | requests.Convert,
-    ) -> replies.DataReply:
+        self, connection: Commands, request: Write | Fetch | Scan | Remove | Convert
+    ) -> DataReply:
         match request:
-            case requests.Fetch():
+            case Fetch():
                 return await self._fetch(connection, request)
-            case requests.Write():
+            case Write():
                 return await self._write(connection, request)
-            case requests.Scan():
+            case Scan():
                 return await self._scan(connection, request)
-            case requests.Convert():
+            case Convert():
                 return await self._convert(connection, request)
-            case requests.Remove():
+            case Remove():
                 _, left = await connection.run(
                     _REMOVE, self._keys_of(request.collection), *request.keys
                 )
-                return replies.Removed(left)
+                return Removed(left)
 
     async def aclose(self) -> None:
         """Close the connections."""
         for client in (self._copier, self._small, self._pages):
             await client.aclose()
 
-    async def _fetch(self, connection: Commands, request: requests.Fetch) -> replies.Fetched:
+    async def _fetch(self, connection: Commands, request: Fetch) -> Fetched:
         name = self._keys_of(request.collection)[_DOCUMENTS]
         if len(request.keys) == 1:
             raws = [await connection.ask(b"HGET", name, request.keys[0])]
@@ -173,13 +192,13 @@ class RedisData:
             if document and await self._has_expired(connection, document):
                 documents[at] = None
                 expired.append(at)
-        return replies.Fetched(tuple(documents), tuple(expired))
+        return Fetched(tuple(documents), tuple(expired))
 
-    async def _has_expired(self, connection: Commands, document: requests.StoredDocument) -> bool:
+    async def _has_expired(self, connection: Commands, document: StoredDocument) -> bool:
         at_ms = document.expires_at_ms
         return bool(at_ms) and await self._clock.now_ms(connection) >= at_ms
 
-    async def _scan(self, connection: Commands, request: requests.Scan) -> replies.Scanned:
+    async def _scan(self, connection: Commands, request: Scan) -> Scanned:
         """Read the next page of the documents of a collection (a named set of shared data).
 
         Return them with the cursor for the following page. The order in which Redis scans a hash
@@ -201,7 +220,7 @@ class RedisData:
         following = cursor.decode()
         if following != _START:
             following += _OF + process
-        return replies.Scanned(following, tuple(documents))
+        return Scanned(following, tuple(documents))
 
     async def _process_of(self, connection: Commands) -> str:
         """Return the `run_id` of the connected Redis server, which changes with each restart."""
@@ -210,7 +229,7 @@ class RedisData:
             self._processes[connection] = info.get("run_id") or _ANY_PROCESS
         return self._processes[connection]
 
-    async def _write(self, connection: Commands, request: requests.Write) -> replies.DataReply:
+    async def _write(self, connection: Commands, request: Write) -> DataReply:
         if self._receipts.are_issued is None:
             (identity,) = await connection.run(IDENTIFY, [self._keys.record])
             self._receipts.are_issued = is_anonymous(identity.decode())
@@ -220,7 +239,7 @@ class RedisData:
         args: list[Arg] = [" ".join(origin)]
         for change in request.changes:
             expect: Arg = "" if change.expect is None else change.expect
-            if isinstance(change, requests.Put):
+            if isinstance(change, Put):
                 args += (change.key, change.format, change.payload, change.ttl_ms, expect)
             else:
                 args += (change.key, "", "", 0, expect)
@@ -228,15 +247,15 @@ class RedisData:
         answer = await connection.run(script, self._keys_of(request.collection), *args)
         match answer:
             case [b"written", *stamps]:
-                return replies.Written(tuple(stamps))
+                return Written(tuple(stamps))
             case [b"mismatch", index, stamp]:
-                return replies.Mismatch(index, int(stamp))
+                return Mismatch(index, int(stamp))
             case [b"unmoved", index]:
-                return replies.Unmoved(index)
+                return Unmoved(index)
             case _:
                 return _refusal(answer)
 
-    async def _import(self, connection: Commands, request: requests.Import) -> replies.DataReply:
+    async def _import(self, connection: Commands, request: Import) -> DataReply:
         args: list[Arg] = [request.collection, request.layout]
         for key, document in request.documents:
             stored = document or _MISSING
@@ -245,9 +264,9 @@ class RedisData:
         if answer[0] != b"imported":
             return _refusal(answer)
         needed = self._replicas.needed_of(answer[1])  # mutant: copy replicas
-        return replies.Imported(await self._replicas.confirm(connection, needed) >= needed)
+        return Imported(await self._replicas.confirm(connection, needed) >= needed)
 
-    def _page_of(self, request: requests.Scan | requests.Convert) -> int:
+    def _page_of(self, request: Scan | Convert) -> int:
         return min(request.count, self._page_max.get(request.collection, _FIRST_PAGE))
 
     def _learn_size(self, collection: str, documents: Sequence[bytes]) -> None:
@@ -262,7 +281,7 @@ class RedisData:
             self._key_names[collection] = tuple(key.encode() for key in keys)
         return self._key_names[collection]
 
-    async def _convert(self, connection: Commands, request: requests.Convert) -> replies.DataReply:
+    async def _convert(self, connection: Commands, request: Convert) -> DataReply:
         control = self._keys.control
         if self._is_partition:
             control = (control[0], self._keys.writers, *control[2:])
@@ -290,33 +309,31 @@ class RedisData:
                     (key.decode(), _stored(raw))
                     for key, raw in zip(flat[::2], flat[1::2], strict=True)
                 )
-                return replies.Share(at.decode(), then.decode(), documents)
+                return Share(at.decode(), then.decode(), documents)
             case [b"no_share", why, wait_ms]:
-                return replies.NoShare(why.decode(), wait_ms)
+                return NoShare(why.decode(), wait_ms)
             case [b"not_now"]:
-                return replies.NothingToConvert()
+                return NothingToConvert()
             case _:
                 return _refusal(answer)
 
 
-def _origin(origin: requests.Origin) -> tuple[str, str, str, str]:
+def _origin(origin: Origin) -> tuple[str, str, str, str]:
     """Convert an `Origin` to the four arguments by which the Lua scripts fence a write."""
     return (origin.id, str(origin.incarnation), origin.generation, str(origin.raised_revision))
 
 
-def _refusal(answer: Sequence[Any]) -> replies.Stale:
+def _refusal(answer: Sequence[Any]) -> Stale:
     if answer[0] != b"stale":
         raise DataError(f"unexpected reply of a script: {answer[0]!r}", hint="report this bug")
-    return replies.Stale(answer[1].decode())
+    return Stale(answer[1].decode())
 
 
-def _stored(raw: bytes) -> requests.StoredDocument:
+def _stored(raw: bytes) -> StoredDocument:
     header, _, payload = raw.partition(b"\n")
     try:
         magic, format_, stamp, expires_at_ms = header.split(b" ")
-        document = requests.StoredDocument(
-            format_.decode(), int(stamp), payload, int(expires_at_ms)
-        )
+        document = StoredDocument(format_.decode(), int(stamp), payload, int(expires_at_ms))
     except ValueError:
         magic = b""
     if magic != _MAGIC:

@@ -48,8 +48,57 @@ from peerupgrade.adapters.wire.fields import (
 )
 from peerupgrade.adapters.wire.record_changes import mark_of, rollout_change, with_known
 from peerupgrade.core.data.partition_requests import latest_placing
-from peerupgrade.core.messages import replies, requests
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged, RecordChanged
+from peerupgrade.core.messages.replies import (
+    Admitted,
+    Attached,
+    Audited,
+    CheckInsRead,
+    Claimed,
+    Conflict,
+    Done,
+    Failed,
+    Fenced,
+    MemberRead,
+    NotMember,
+    Refused,
+    Reply,
+    Resolved,
+    SeedsFound,
+    SnapshotRead,
+    Unverified,
+    View,
+)
+from peerupgrade.core.messages.requests import (
+    Admit,
+    Attach,
+    Audit,
+    Claim,
+    Commit,
+    ControlRead,
+    ControlRequest,
+    DocumentRequest,
+    Exclude,
+    Fence,
+    FindSeeds,
+    Init,
+    Leave,
+    ReadRecord,
+    ReadSnapshot,
+    ReleaseHold,
+    Report,
+    Request,
+    Resolve,
+    SaveHook,
+    SetBake,
+    SetDowngrade,
+    SetFreezes,
+    SetHold,
+    SetRepartition,
+    SetRollout,
+    SkipMigration,
+    TakeSlot,
+)
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import Crash, Member, MembershipState, StoppedNode, Tombstone
@@ -60,66 +109,66 @@ from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 _T = TypeVar("_T")
 _log = logging.getLogger("peerupgrade")
 
-_DATA_REQUESTS = (requests.Audit, requests.Resolve)  # `RedisData` has the others about shared data
+_DATA_REQUESTS = (Audit, Resolve)  # `RedisData` has the others about shared data
 # Scripts that are not named after their request.
-_SHARED_SCRIPTS: Mapping[type[requests.Request], str] = {
-    requests.ReadRecord: "read",
-    requests.ReadSnapshot: "read_all",
-    requests.FindSeeds: "seeds",
-    requests.SetHold: "hold",
-    requests.ReleaseHold: "hold",
-    requests.SetRollout: "command",
-    requests.SetDowngrade: "command",
-    requests.SetFreezes: "command",
-    requests.SetBake: "command",
-    requests.SetRepartition: "command",
+_SHARED_SCRIPTS: Mapping[type[Request], str] = {
+    ReadRecord: "read",
+    ReadSnapshot: "read_all",
+    FindSeeds: "seeds",
+    SetHold: "hold",
+    ReleaseHold: "hold",
+    SetRollout: "command",
+    SetDowngrade: "command",
+    SetFreezes: "command",
+    SetBake: "command",
+    SetRepartition: "command",
 }
-_NAMES: Mapping[type[requests.Request], str] = {
+_NAMES: Mapping[type[Request], str] = {
     kind: _SHARED_SCRIPTS.get(kind, re.sub("(?<!^)(?=[A-Z])", "_", kind.__name__).lower())
-    for kind in (*get_args(requests.ControlRequest), *_DATA_REQUESTS)
+    for kind in (*get_args(ControlRequest), *_DATA_REQUESTS)
 }
 _DOING = {kind: name.replace("_", " ") for kind, name in _NAMES.items()}
-_PARTS: Mapping[type[requests.Request], tuple[str, ...]] = {
-    **dict.fromkeys((*_DATA_REQUESTS, requests.ReadSnapshot), ("_data",)),
-    requests.Admit: ("_crashes", "_reverts", "_stopped"),
-    requests.Attach: ("_reverts",),
-    requests.Leave: ("_crashes", "_stopped"),
-    requests.Exclude: ("_crashes", "_stopped"),
+_PARTS: Mapping[type[Request], tuple[str, ...]] = {
+    **dict.fromkeys((*_DATA_REQUESTS, ReadSnapshot), ("_data",)),
+    Admit: ("_crashes", "_reverts", "_stopped"),
+    Attach: ("_reverts",),
+    Leave: ("_crashes", "_stopped"),
+    Exclude: ("_crashes", "_stopped"),
 }
 _FIRST = ("_clock", "_server", "_receipts")
 _SCRIPTS = {
     kind: Script(*_FIRST, "_broadcast", "_prelude", *_PARTS.get(kind, ()), name)
     for kind, name in _NAMES.items()
 } | {
-    requests.Report: Script(*_FIRST, "_few", "_broadcast", "_prelude", "report"),
-    requests.Commit: Script("_acknowledge", *_FIRST, "_broadcast", "_prelude", "commit"),
+    Report: Script(*_FIRST, "_few", "_broadcast", "_prelude", "report"),
+    Commit: Script("_acknowledge", *_FIRST, "_broadcast", "_prelude", "commit"),
 }
-_IN_PARTITION: Mapping[type[requests.Request], Script] = {
+_IN_PARTITION: Mapping[type[Request], Script] = {
     kind: Script(*_FIRST, "_broadcast", "_prelude", "_data", "_partition", _NAMES[kind])
-    for kind in (requests.Audit, requests.ReadSnapshot)
+    for kind in (Audit, ReadSnapshot)
 }
-_PLAIN: Mapping[str, Callable[[replies.View], replies.Reply]] = {
-    "done": replies.Done,
-    "unverified": replies.Unverified,
-    "conflict": replies.Conflict,
-    "fenced": replies.Fenced,
+_PLAIN: Mapping[str, Callable[[View], Reply]] = {
+    "done": Done,
+    "unverified": Unverified,
+    "conflict": Conflict,
+    "fenced": Fenced,
 }
 _WRITTEN = ("done", "changed", "claimed")  # with any other status, nothing was written
 _HINT = "check whether another program uses the same keys"
 # These requests fail unless the replicas confirm them, because their callers rely on the result.
 _ACKNOWLEDGED = (
-    requests.SetHold,
-    requests.ReleaseHold,
-    requests.SetRollout,
-    requests.SetDowngrade,
-    requests.SetFreezes,
-    requests.SetBake,
-    requests.SetRepartition,
-    requests.Exclude,
-    requests.TakeSlot,
-    requests.SkipMigration,
+    SetHold,
+    ReleaseHold,
+    SetRollout,
+    SetDowngrade,
+    SetFreezes,
+    SetBake,
+    SetRepartition,
+    Exclude,
+    TakeSlot,
+    SkipMigration,
 )
-_DURABLE = (*_ACKNOWLEDGED, requests.Claim, requests.Commit, requests.Fence)
+_DURABLE = (*_ACKNOWLEDGED, Claim, Commit, Fence)
 _SLOT = "_slot:"
 _MOVING_S, _MOVING_POLL_S = 5.0, 0.05  # a slot of a Redis Cluster is moved within this time
 
@@ -197,24 +246,22 @@ class RedisStore:
         newest = self.newest
         return newest is None or (newest.repartition is None and newest.data_layout.is_own_store)
 
-    async def call(self, request: requests.Request) -> replies.Reply:
+    async def call(self, request: Request) -> Reply:
         """Run a request as `ports.Store.call` says; retry while a Redis Cluster moves the keys."""
-        is_poll = self._is_partition and isinstance(
-            request, requests.ReadSnapshot
-        )  # it comes again anyway
+        is_poll = self._is_partition and isinstance(request, ReadSnapshot)  # it comes again anyway
         waits_until_s = time.monotonic() + (0.0 if is_poll else _MOVING_S)
         while True:
             try:
                 return await self._call_once(request)
             except MovingError as error:
                 if time.monotonic() >= waits_until_s:
-                    return replies.Failed.from_error(error)
+                    return Failed.from_error(error)
                 await asyncio.sleep(_MOVING_POLL_S)
             except (UnavailableError, DataError) as error:
-                return replies.Failed.from_error(error)
+                return Failed.from_error(error)
 
-    async def _call_once(self, request: requests.Request) -> replies.Reply:
-        if isinstance(request, requests.DocumentRequest):
+    async def _call_once(self, request: Request) -> Reply:
+        if isinstance(request, DocumentRequest):
             return await self._data.call(request)
         if isinstance(request, _DURABLE):
             async with self._writing:
@@ -230,7 +277,7 @@ class RedisStore:
         counts the acknowledgements itself.
         """
         keys, floor = self._commit_keys, f"{message.epoch} {message.floor_revision}"
-        script: tuple[Arg, ...] = (b"EVALSHA", _SCRIPTS[requests.Commit].sha, len(keys), *keys)
+        script: tuple[Arg, ...] = (b"EVALSHA", _SCRIPTS[Commit].sha, len(keys), *keys)
         text = b'%s,"database":"%d"}' % (broadcast_to_text(message)[:-1], self.client.url.db)
         # In this order, the master learns of the raise before it would make it a second time.
         publish = (b"PUBLISH", self._members_channel, text)
@@ -260,14 +307,14 @@ class RedisStore:
             if gone:
                 await connection.ask(b"HDEL", self._keys.notes(book), *gone)
 
-    async def refusal(self) -> replies.Failed | None:
+    async def refusal(self) -> Failed | None:
         """Return why the store refuses writes now; None if it accepts them."""
         try:
             async with self.client.use("write") as connection:
                 # This changes nothing, but is refused whenever other writes are.
                 await connection.ask(b"SETRANGE", self._keys.probe, 0, b"")
         except PeerUpgradeError as error:
-            return replies.Failed.from_error(error)
+            return Failed.from_error(error)
         return None
 
     async def aclose(self) -> None:
@@ -276,7 +323,7 @@ class RedisStore:
             await part.aclose()
 
     async def _run(
-        self, connection: StoreConnection, request: requests.Request
+        self, connection: StoreConnection, request: Request
     ) -> tuple[Sequence[Any], ClusterRecord | None]:
         """Run a request's Lua script; return its raw answer and our copy of the cluster's state.
 
@@ -287,23 +334,21 @@ class RedisStore:
         names, script = list(self._control_keys), _SCRIPTS[type(request)]
         if self._is_partition:
             script = _IN_PARTITION.get(type(request), script)
-        if isinstance(request, requests.Fence):
+        if isinstance(request, Fence):
             names[1] = keys.writers
         if isinstance(request, _DATA_REQUESTS):
             names += keys.data(request.collection)
-        elif isinstance(request, requests.ReadSnapshot):
+        elif isinstance(request, ReadSnapshot):
             names += (keys.collections, keys.steps)
-        elif isinstance(request, requests.Commit):
+        elif isinstance(request, Commit):
             names = list(self._commit_keys)
-        elif isinstance(
-            request, requests.SaveHook | requests.SkipMigration | requests.Admit | requests.Attach
-        ):
+        elif isinstance(request, SaveHook | SkipMigration | Admit | Attach):
             names.append(keys.steps)
-        known = None if isinstance(request, requests.ReadSnapshot) else self.known
+        known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))
         mark = "" if known is None else mark_of(known)
         args = (*self._targets, ask, mark)
-        writes = not isinstance(request, requests.ControlRead)
+        writes = not isinstance(request, ControlRead)
         try:
             answer = await self.receipts.run(connection, script, names, *args, writes=writes)
         except ReplyError as error:
@@ -319,7 +364,7 @@ class RedisStore:
             await self.client.confirm(connection)  # mutant: hold failover
         return answer, known
 
-    def _read(self, raw: Sequence[Any], known: ClusterRecord | None) -> replies.Reply:
+    def _read(self, raw: Sequence[Any], known: ClusterRecord | None) -> Reply:
         if raw[0] == "attached" and raw[-1] == "restored":
             _log.warning(
                 "%s had no record of cluster %s, which this node has restored; shared data is not"
@@ -330,16 +375,14 @@ class RedisStore:
         if raw[0] == "changed":
             record = _changed(known, raw[3])
             self.learn(record)
-            return replies.Done(replies.View(record, raw[1]))
+            return Done(View(record, raw[1]))
         view, fields = _view(raw, known)
         if fields and view.record is not None:
             self.learn(view.record)
         elif fields:
             self.known = None
         if raw[0] == "all":
-            return replies.SnapshotRead(
-                _snapshot(view, fields, self._read_members(raw[4]), *raw[5:])
-            )
+            return SnapshotRead(_snapshot(view, fields, self._read_members(raw[4]), *raw[5:]))
         return _read_reply(raw, view)
 
     def _read_members(self, stored: Sequence[str]) -> dict[str, Member]:
@@ -354,33 +397,32 @@ class RedisStore:
         }
         return dict(zip(stored[::2], map(self._members.__getitem__, texts), strict=True))
 
-    async def _call_durably(self, request: requests.Request) -> replies.Reply:
+    async def _call_durably(self, request: Request) -> Reply:
         expects_replicas = self._replicas.least or self.client.url.kind == "sentinel"
-        if expects_replicas and isinstance(request, requests.Commit):
+        if expects_replicas and isinstance(request, Commit):
             request = replace(request, raise_ahead=None)  # the script sees only connected ones
         async with self._writer.use(_DOING[type(request)]) as connection:
             raw, known = await self._run(connection, request)
             needed = self._replicas.needed_of(int(raw[2])) if raw[0] in _WRITTEN else 0
             confirmed = await self._replicas.confirm(connection, needed)
         reply = self._read(raw, known)
-        # mutant: durable
-        if confirmed >= needed or not isinstance(reply, replies.Done | replies.Claimed):
+        if confirmed >= needed or not isinstance(reply, Done | Claimed):  # mutant: durable
             return reply
         # A hold (R23), an exclusion (S8) or a slot (R29) that a failover could still lose must not
         # be reported as done.
         if isinstance(request, _ACKNOWLEDGED):  # mutant: hold durable
-            return replies.Failed(
+            return Failed(
                 f"the change was written, but only {confirmed} of {needed} replicas have confirmed"
                 " it, so a failover could lose it: bring the replicas back, then repeat the command"
             )
         return replace(reply, durable=False)
 
 
-def _arguments(request: requests.Request, known: ClusterRecord | None) -> Mapping[str, object]:
+def _arguments(request: Request, known: ClusterRecord | None) -> Mapping[str, object]:
     fields = request_to_fields(request)
-    if isinstance(request, requests.Commit) and known is not None:
+    if isinstance(request, Commit) and known is not None:
         return {**fields, "rollout": rollout_change(known.rollout, request.record.rollout)}
-    if isinstance(request, requests.Init):
+    if isinstance(request, Init):
         record = ClusterRecord(
             request.generation,
             revision=1,
@@ -393,7 +435,7 @@ def _arguments(request: requests.Request, known: ClusterRecord | None) -> Mappin
     return fields
 
 
-def _read_reply(raw: Sequence[Any], view: replies.View) -> replies.Reply:
+def _read_reply(raw: Sequence[Any], view: View) -> Reply:
     """Convert a Lua script's answer to a `Reply`, given the `view` that was parsed from it."""
     status, rest = raw[0], raw[4:]
     if status in _PLAIN:
@@ -403,37 +445,37 @@ def _read_reply(raw: Sequence[Any], view: replies.View) -> replies.Reply:
             return view
         case "check_ins":
             times = zip(rest[1][::2], map(int, rest[1][1::2]), strict=True)
-            return replies.CheckInsRead(int(rest[0]), dict(times), view)
+            return CheckInsRead(int(rest[0]), dict(times), view)
         case "seeds":
-            return replies.SeedsFound(tuple(rest[0]))
+            return SeedsFound(tuple(rest[0]))
         case "admitted":
             incarnation, member_state, rule, acknowledged = rest
             state = MembershipState(member_state)
-            return replies.Admitted(int(incarnation), state, rule, int(acknowledged), view)
+            return Admitted(int(incarnation), state, rule, int(acknowledged), view)
         case "attached":
-            return replies.Attached(int(rest[0]), view, int(rest[1]))
+            return Attached(int(rest[0]), view, int(rest[1]))
         case "claimed":
             assert view.record is not None
-            return replies.Claimed(view.record.epoch, view)
+            return Claimed(view.record.epoch, view)
         case "refused":
             rule, other, tombstone = rest
             member = member_from_fields(_decode(other)) if other else None
-            return replies.Refused(rule, view, member, _tombstone(tombstone))
+            return Refused(rule, view, member, _tombstone(tombstone))
         case "not_member":
-            return replies.NotMember(view, _tombstone(rest[0]))
+            return NotMember(view, _tombstone(rest[0]))
         case _:
             return _read_numbers(status, *rest, view=view)
 
 
-def _read_numbers(status: str, *rest: str, view: replies.View) -> replies.Reply:
+def _read_numbers(status: str, *rest: str, view: View) -> Reply:
     numbers = [int(text or 0) for text in rest]
     match status:
         case "member":
-            return replies.MemberRead(numbers[0], numbers[1], view)
+            return MemberRead(numbers[0], numbers[1], view)
         case "audited":
-            return replies.Audited(bool(numbers[0]), numbers[1])
+            return Audited(bool(numbers[0]), numbers[1])
         case "resolved":
-            return replies.Resolved(*numbers)
+            return Resolved(*numbers)
         case _:
             raise DataError(f"unexpected reply of a script: {status!r}", hint="report this bug")
 
@@ -447,9 +489,7 @@ def _changed(known: ClusterRecord | None, text: str) -> ClusterRecord:
     return applied.record
 
 
-def _view(
-    raw: Sequence[Any], known: ClusterRecord | None
-) -> tuple[replies.View, Mapping[str, str]]:
+def _view(raw: Sequence[Any], known: ClusterRecord | None) -> tuple[View, Mapping[str, str]]:
     """Extract the cluster's state from a Lua script's answer; return it parsed and as raw fields.
 
     The script omits the state if it equals `known`, the caller's copy. The result then has `known`,
@@ -457,14 +497,14 @@ def _view(
     """
     _, identity, _, stored, *_ = raw
     if isinstance(stored, str):  # instead of its fields
-        return replies.View(known, identity), {}
+        return View(known, identity), {}
     fields = _map(stored)
     if "generation" not in fields:
-        return replies.View(None, identity), fields
+        return View(None, identity), fields
     record = record_from_fields(fields)
     is_unverified = record.identity != identity and fields.get("_unverified_identity") == identity
     until_ms = _number(fields, "_quarantine_until_ms") if is_unverified else 0
-    return replies.View(record, identity, until_ms), fields
+    return View(record, identity, until_ms), fields
 
 
 def _number(fields: Mapping[str, str], name: str) -> int:
@@ -475,7 +515,7 @@ def _number(fields: Mapping[str, str], name: str) -> int:
 
 
 def _snapshot(
-    view: replies.View,
+    view: View,
     fields: Mapping[str, str],
     members: Mapping[str, Member],
     excluded: list[str],

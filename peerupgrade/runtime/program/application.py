@@ -15,7 +15,33 @@ from peerupgrade.adapters.ports import Store
 from peerupgrade.api.node_output import OutputLine
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.base.telemetry.tracing import span
-from peerupgrade.core.messages import effects, inputs
+from peerupgrade.core.messages.effects import (
+    ConvertDocuments,
+    Drain,
+    MeasureChecks,
+    RunHooks,
+    RunProbes,
+    RunTurnStep,
+    StopHooks,
+    StopTurnStep,
+    Switch,
+    TurnStepOrder,
+)
+from peerupgrade.core.messages.inputs import (
+    ChecksMeasured,
+    DocumentsConverted,
+    Drained,
+    HooksDone,
+    HooksFailed,
+    Input,
+    Probed,
+    StepOutcome,
+    StillRunning,
+    Switched,
+    SwitchFailed,
+    TurnStepEnded,
+    TurnStepWaits,
+)
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.versions import Behaviour, Version
 from peerupgrade.core.raising.schema_bake import announcement
@@ -39,15 +65,15 @@ log = logging.getLogger("peerupgrade")
 LookUp: TypeAlias = Callable[[str], Iterable[ConfigError]]
 ReadOutput: TypeAlias = Callable[[int, int], Sequence[OutputLine]]
 ApplicationEffect: TypeAlias = (
-    effects.Switch
-    | effects.Drain
-    | effects.RunHooks
-    | effects.StopHooks
-    | effects.RunTurnStep
-    | effects.StopTurnStep
-    | effects.RunProbes
-    | effects.MeasureChecks
-    | effects.ConvertDocuments
+    Switch
+    | Drain
+    | RunHooks
+    | StopHooks
+    | RunTurnStep
+    | StopTurnStep
+    | RunProbes
+    | MeasureChecks
+    | ConvertDocuments
 )
 
 
@@ -124,7 +150,7 @@ class ApplicationRunner:
         self,
         application: Application,
         store: Store,
-        feed: Callable[[inputs.Input], None],
+        feed: Callable[[Input], None],
         tasks: Tasks,
         guards: Guards,
         *,
@@ -140,34 +166,34 @@ class ApplicationRunner:
         self._told: tuple[Version, int] | None = None  # the last version, and to how many callbacks
         self._running_hooks = asyncio.Lock()
         self._hooks: Kept | None = None
-        self._hooks_failed: inputs.HooksFailed | None = None
-        self._turn_step: asyncio.Task[tuple[inputs.StepOutcome, str]] | None = None
+        self._hooks_failed: HooksFailed | None = None
+        self._turn_step: asyncio.Task[tuple[StepOutcome, str]] | None = None
         self._stop_note = ""
 
     def perform(self, effect: ApplicationEffect) -> None:
         """Start or cancel application code, as the node's decision logic has asked; do not wait."""
         match effect:
-            case effects.Switch():
+            case Switch():
                 self._tasks.keep(partial(self._switch, effect))
-            case effects.Drain(behaviour, attempt):
+            case Drain(behaviour, attempt):
                 # Threads and forks learn the new behaviour only at the end of this input. So the
                 # first look for operations of the old one must come later.
                 # mutant: steady before drain
                 asyncio.get_running_loop().call_soon(self._begin_drain, behaviour, attempt)
-            case effects.RunHooks():
+            case RunHooks():
                 self._hooks = self._tasks.keep(partial(self._run_hooks, effect))
-            case effects.StopHooks():
+            case StopHooks():
                 if self._hooks is not None:
                     self._hooks.cancel()
-            case effects.RunTurnStep(order):
+            case RunTurnStep(order):
                 self._tasks.spawn(self._run_turn_step(order))
-            case effects.StopTurnStep(note):
+            case StopTurnStep(note):
                 if self._turn_step is not None:
                     self._stop_note = note
                     self._turn_step.cancel()
-            case effects.RunProbes() | effects.MeasureChecks():
+            case RunProbes() | MeasureChecks():
                 self._tasks.keep(partial(self._monitor, effect))
-            case effects.ConvertDocuments():
+            case ConvertDocuments():
                 asyncio.get_running_loop().call_soon(self._convert, effect)
             case _:
                 assert_never(effect)
@@ -199,7 +225,7 @@ class ApplicationRunner:
                 self._told = self._told[0], 0
         await self._tasks.keep(self.tell_version).wait()
 
-    async def _switch(self, effect: effects.Switch) -> None:
+    async def _switch(self, effect: Switch) -> None:
         async with self._switching:  # callbacks for two versions never run at the same time
             began_s = time.perf_counter()
             try:
@@ -208,14 +234,14 @@ class ApplicationRunner:
                 self._told = effect.version, told
             except Exception as error:  # noqa: BLE001 - callbacks may raise anything
                 _log_failure(f"a callback for {effect.version}", error)
-                self._feed(inputs.SwitchFailed(effect.attempt, _one_line(error)))
+                self._feed(SwitchFailed(effect.attempt, _one_line(error)))
             else:
                 self._application.measured.callbacks.add(time.perf_counter() - began_s)
-                self._feed(inputs.Switched(effect.attempt))
+                self._feed(Switched(effect.attempt))
 
     def _begin_drain(self, behaviour: Behaviour, attempt: int) -> None:
         if self._guards.are_drained(behaviour):
-            self._feed(inputs.Drained(attempt))
+            self._feed(Drained(attempt))
         elif not self._tasks.is_closed:
             self._tasks.keep(partial(self._drain, behaviour, attempt))
 
@@ -229,26 +255,26 @@ class ApplicationRunner:
             operation = guards.oldest(behaviour, self._application.name)
             if patience_s == _PATIENCE_S:
                 log.warning("%s, holds back the upgrade", operation)
-            self._feed(inputs.StillRunning(attempt, operation))
+            self._feed(StillRunning(attempt, operation))
             patience_s = _REPEAT_S  # so that operators see how long it lasts
-        self._feed(inputs.Drained(attempt))
+        self._feed(Drained(attempt))
 
-    async def _run_hooks(self, effect: effects.RunHooks) -> None:
+    async def _run_hooks(self, effect: RunHooks) -> None:
         job, epoch = effect.job, effect.epoch
         async with self._running_hooks:  # a hook never runs twice at the same time on one node
             try:
                 with span(f"steps {job.phase}", version=str(job.upto), epoch=epoch):
                     await self._application.hooks.run(effect, self._store, self._hook_thread)
             except Exception as error:  # noqa: BLE001 - hooks may raise anything
-                failed = inputs.HooksFailed(job, epoch, _one_line(error))
+                failed = HooksFailed(job, epoch, _one_line(error))
                 if failed != self._hooks_failed:  # the master tries again every second
                     _log_failure(f"a hook ({job.phase}) for {job.upto}", error)
                 self._hooks_failed = failed
                 self._feed(failed)
             else:
-                self._feed(inputs.HooksDone(job, epoch))
+                self._feed(HooksDone(job, epoch))
 
-    async def _run_turn_step(self, order: effects.TurnStepOrder) -> None:
+    async def _run_turn_step(self, order: TurnStepOrder) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._stop_note = "the step has cancelled itself"
@@ -258,12 +284,12 @@ class ApplicationRunner:
         except asyncio.CancelledError:
             if task.cancelling():  # the node stops
                 raise
-            outcome, note = inputs.StepOutcome.FAILED, self._stop_note
+            outcome, note = StepOutcome.FAILED, self._stop_note
         except Exception as error:  # noqa: BLE001 - callbacks may raise anything
             is_told = isinstance(error, PeerUpgradeError) and log.isEnabledFor(logging.INFO)
             if not is_told:  # otherwise the event of the step says the same
                 _log_failure(f"the step {order.progress.step}", error)
-            outcome, note = inputs.StepOutcome.FAILED, _one_line(error)
+            outcome, note = StepOutcome.FAILED, _one_line(error)
         finally:
             self._turn_step = None
         try:  # a failed step may have installed something, too
@@ -274,13 +300,11 @@ class ApplicationRunner:
             _log_failure("reading the installed version", error)
             # Only the steps that change the version fail for this. A node whose version cannot be
             # read can still be drained, because that installation is about to be replaced.
-            if outcome is not inputs.StepOutcome.FAILED and order.progress.step in _CHANGE_VERSION:
-                outcome, note = inputs.StepOutcome.FAILED, _one_line(error)
-        self._feed(inputs.TurnStepEnded(order, outcome, note))
+            if outcome is not StepOutcome.FAILED and order.progress.step in _CHANGE_VERSION:
+                outcome, note = StepOutcome.FAILED, _one_line(error)
+        self._feed(TurnStepEnded(order, outcome, note))
 
-    async def _turn_step_outcome(
-        self, order: effects.TurnStepOrder
-    ) -> tuple[inputs.StepOutcome, str]:
+    async def _turn_step_outcome(self, order: TurnStepOrder) -> tuple[StepOutcome, str]:
         began_s = time.perf_counter()
         if order.progress.step in _CHANGE_VERSION:
             await self._guards.drained(None)
@@ -289,21 +313,21 @@ class ApplicationRunner:
         try:
             with span(f"{work.step}", trace=trace, version=str(work.version), attempt=work.attempt):
                 return await self._application.turns.run(
-                    order, lambda reason: self._feed(inputs.TurnStepWaits(order, reason))
+                    order, lambda reason: self._feed(TurnStepWaits(order, reason))
                 )
         finally:
             steps = self._application.measured.steps
             steps[order.progress.step].add(time.perf_counter() - began_s)
 
-    async def _monitor(self, effect: effects.RunProbes | effects.MeasureChecks) -> None:
+    async def _monitor(self, effect: RunProbes | MeasureChecks) -> None:
         application = self._application
-        if isinstance(effect, effects.RunProbes):
-            self._feed(inputs.Probed(effect.call, await application.health_checks.run()))
+        if isinstance(effect, RunProbes):
+            self._feed(Probed(effect.call, await application.health_checks.run()))
         else:
             samples = await application.upgrade_checks.measure(effect.node, effect.others)
-            self._feed(inputs.ChecksMeasured(effect.call, samples))
+            self._feed(ChecksMeasured(effect.call, samples))
 
-    def _convert(self, effect: effects.ConvertDocuments) -> None:
+    def _convert(self, effect: ConvertDocuments) -> None:
         """Convert a batch of documents. It is small enough to block the event loop only briefly."""
         started_s = time.perf_counter()
         formats = self._application.collections[effect.collection].formats
@@ -312,7 +336,7 @@ class ApplicationRunner:
         took_s = time.perf_counter() - started_s
         self._application.measured.converted[effect.collection] += len(converted)
         latency = self._application.latency.take()
-        self._feed(inputs.DocumentsConverted(effect.call, converted, took_s, latency))
+        self._feed(DocumentsConverted(effect.call, converted, took_s, latency))
 
 
 def _log_failure(what: str, error: Exception) -> None:
