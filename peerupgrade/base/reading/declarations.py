@@ -11,6 +11,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import MISSING, dataclass, fields
+from functools import cache
 from math import isfinite
 from typing import Annotated, Any, TypeAlias, get_args, get_type_hints
 
@@ -124,6 +125,7 @@ class Declaration:
         return f"{where} is deprecated: {self.deprecated}"
 
 
+@cache
 def declarations(declared: type) -> Mapping[str, Declaration]:
     """Collect the declaration of each setting from the annotations of a dataclass, in order."""
     kinds = get_type_hints(declared, include_extras=True)
