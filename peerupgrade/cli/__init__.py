@@ -6,7 +6,9 @@ them, so that `--help` is fast.
 
 from __future__ import annotations
 
+import atexit
 import errno
+import gc
 import os
 import re
 import sys
@@ -63,11 +65,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     keep_options({})
     words = list(sys.argv[1:] if argv is None else argv)
     _WORDS.set(words)
-    if words[:1] == ["node"] and IS_POSIX:
-        from peerupgrade.agent.program.signals import hold_requests
-
-        hold_requests()  # before the slow imports
-
+    _before_imports(words, is_own_process=argv is None)
     try:
         from cyclopts import CycloptsError
     except ModuleNotFoundError as error:
@@ -104,6 +102,17 @@ def main(argv: Sequence[str] | None = None) -> int:
     except Exception as error:  # noqa: BLE001 - the last resort: one line instead of a traceback
         return _report_bug(error)
     return int(result) if isinstance(result, int) else ExitCode.OK
+
+
+def _before_imports(words: Sequence[str], *, is_own_process: bool) -> None:
+    """Prepare the process for the imports, which take most of a command's time."""
+    if words[:1] == ["node"] and IS_POSIX:
+        from peerupgrade.agent.program.signals import hold_requests
+
+        hold_requests()
+    elif is_own_process:  # modules stay until the end, so collections would scan them in vain
+        gc.set_threshold(20_000)
+        atexit.register(gc.freeze)
 
 
 def _check_version_option(words: Sequence[str]) -> None:
