@@ -6,14 +6,12 @@ without a few of their fields. If one is missed, it is found by leaving out one 
 
 import json
 from contextlib import asynccontextmanager
-from functools import cache
 from itertools import groupby
 
 import msgspec
 import pytest
 from fake_node import HOLD, MEMBERS, NOW_MS, RECORD, V2, FakeNode, event, serving
 
-from peerupgrade import cli
 from peerupgrade.api.client import Client
 from peerupgrade.api.declare import Post
 from peerupgrade.api.structs.base import NoParameters
@@ -36,6 +34,7 @@ from peerupgrade.core.model.rollout import (
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.errors import ExitCode, NotFoundError
+from tests.support.parsing import parse_repetitions_once
 from tests.support.values import replace
 
 ROLLOUT = Rollout(
@@ -221,7 +220,7 @@ async def immediately():
 def test_an_answer_may_lack_any_field(run, node, monkeypatch, prepare, words):
     for module in (downgrade, upgrade):
         monkeypatch.setattr(module, "next_poll", immediately)
-    monkeypatch.setattr(cli, "_app", cache(cli._app))  # it is made once for all runs
+    parse_repetitions_once(monkeypatch)
     prepare(node)
     agent = OlderAgent(monkeypatch)
     whole = run(*words.split())
