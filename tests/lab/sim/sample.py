@@ -18,7 +18,6 @@ import sys
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import groupby
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -33,6 +32,7 @@ _PYTEST = (
     *("-m", "pytest", "-q", "-x", "--tb=no", "-rfE", "--color=no", "-p", "no:cacheprovider"),
     *("-m", "not trial or trial(ci=True)", "-o", "faulthandler_timeout=240"),
 )
+_GROUP = 15
 _NO_TESTS = 5  # an exit status of pytest
 
 
@@ -148,11 +148,11 @@ class Sample:
         return [file for file, _ in scores.most_common()]
 
     def all_tests(self):
-        """Return all files of tests, in one list for each folder."""
+        """Return all files of tests, in groups. A group runs again after each failure."""
         listed = self._pytest("--collect-only", broken=[])
         listed.check_returncode()
         files = sorted(file for file in self._tests if f"{file}::" in listed.stdout)
-        return [list(folder) for _, folder in groupby(files, lambda file: file.split("/")[1])]
+        return [files[at : at + _GROUP] for at in range(0, len(files), _GROUP)]
 
     def judge(self, lines, files):
         """Run some files until they pass with all of these lines that no test has noticed yet."""
@@ -173,7 +173,7 @@ class Sample:
 
     def _first_failure(self, tests, broken):
         # Even one file needs a worker, so that a test which hangs or crashes is named.
-        workers = f"--numprocesses={min(len(tests), 2)}"
+        workers = f"--numprocesses={min(len(tests), 2 + len(tests) // 5)}"
         ignored = (f"--deselect={test}" for test in self._unreliable)
         done = self._pytest(workers, *ignored, *tests, broken=broken)
         if done.returncode in (0, _NO_TESTS):
