@@ -158,7 +158,8 @@ class FileDisk:
             self.close()
             raise ConfigError(
                 f"the directory {directory} is in use by another process",
-                hint="stop that process, or give each node its own name and state_dir",
+                hint="stop that process, or give each node its own name and state_dir; under a"
+                " server with workers or a reloader, worker_settings does that",
             ) from error
         keep_from_forks(self)
 

@@ -88,3 +88,16 @@ async def test_commands_reach_a_node_while_it_waits_and_a_cancelled_start_stops_
     starting.cancel()
     await asyncio.wait([starting])
     assert not node.is_running
+
+
+@pytest.mark.parametrize("leave", [True, False])
+async def test_a_cancelled_stop_warns_if_the_node_was_to_leave(cluster, caplog, leave):
+    node = await cluster.start("a", "1.0")
+    async with node.guard():
+        stopping = asyncio.create_task(node.stop(leave=leave))
+        await cluster.advance(seconds=1)
+        stopping.cancel()
+        await asyncio.wait([stopping])
+    assert stopping.cancelled()
+    assert "a" in cluster.store.state.members
+    assert ("a: The stop was cancelled" in caplog.text) == leave

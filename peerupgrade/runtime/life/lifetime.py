@@ -375,6 +375,14 @@ class Lifetime:
             await sign_off(connected, self.guards, settings, stop)
             if self._reaper is not None:
                 await self._reaper.reap()
+        except asyncio.CancelledError:
+            if leaves and not settings.lease_s and not connected.driver.stopped.is_set():
+                _log.warning(
+                    "%s: The stop was cancelled, so the node may still be a member and hold back"
+                    " upgrades. Await its task after cancelling it, or shield the stop in anyio.",
+                    settings.name,
+                )
+            raise
         finally:
             await self._close()
 
