@@ -31,14 +31,12 @@ OWN_FILES = {
     "agent/config/hosts.py": "looks for a line that it has written",
     "adapters/redis/scripts.py": "Lua scripts",
     "agent/commands/descendants.py": "/proc",
-    "agent/probes/health_probes.py": "/proc",
     "agent/program/handover.py": "its record of a program",
     "agent/commands/missing_programs.py": "the first line of a program, as the kernel reads it",
     "agent/output/output_log.py": "the log that it has written",
     "agent/steps/packages.py": "what Python has written about an environment",
     "agent/commands/command_runs.py": "the record of a running step",
     "agent/upgrading/reboots.py": "/proc",
-    "agent/commands/process_groups.py": "/proc",
     "agent/program/supervisor.py": "the acting version that it has written",
     "agent/commands/shell_text.py": "scripts, as a shell reads them",
     "agent/config/reload.py": "compares the file of tokens with itself",
@@ -113,7 +111,6 @@ def test_only_the_package_and_the_kernel_are_read_without_a_limit():
     of_kernel = {
         "adapters/addresses.py",
         "agent/commands/descendants.py",
-        "agent/commands/process_groups.py",
         "agent/upgrading/reboots.py",
         "api/discovery.py",
     }
