@@ -158,12 +158,14 @@ def environment(tmp_path_factory):
     return path
 
 
-_FILES = 1500  # so many that pip takes a while, none of which Python compiles
+# Release 2.0 has so many files that pip can be interrupted. Python compiles none of them.
+_FILES = {"1.0": 20, "1.5": 20, "2.0": 1500}
 
 
 def put_wheel(directory, version):
     """A release; pip comes to its metadata first, and to what says that it is complete last."""
-    info, files = f"toy-{version}.dist-info", [f"toy_data/{version}-{n}" for n in range(_FILES)]
+    info = f"toy-{version}.dist-info"
+    files = [f"toy_data/{version}-{n}" for n in range(_FILES[version])]
     with zipfile.ZipFile(directory / f"toy-{version}-py3-none-any.whl", "w") as wheel:
         metadata = f"Metadata-Version: 2.1\nName: toy\nVersion: {version}\n"
         wheel.writestr(f"{info}/METADATA", metadata)
@@ -294,7 +296,7 @@ def complete(environment, version):
     (packages,) = environment.glob("lib/python3*/site-packages")
     assert [one.name for one in packages.glob("toy-*.dist-info")] == [f"toy-{version}.dist-info"]
     assert (packages / "toy.py").read_text() == f"release = '{version}'\n"
-    assert len(list((packages / "toy_data").glob(f"{version}-*"))) == _FILES
+    assert len(list((packages / "toy_data").glob(f"{version}-*"))) == _FILES[version]
     python = environment / "bin" / "python"
     subprocess.run([python, "-m", "pip", "check"], check=True, capture_output=True)
     return not (environment / ".peerupgrade-installs").exists()

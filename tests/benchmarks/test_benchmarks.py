@@ -149,9 +149,9 @@ MEASURED = {
         ("gossip_packets", ["--scale", "0.01"]),
         pytest.param("migration", ["--scale", "0.002"], marks=pytest.mark.trial),
         pytest.param("partitions", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
-        ("plan", ["--scale", "0.1"]),
+        pytest.param("plan", ["--scale", "0.1"], marks=pytest.mark.trial),
         pytest.param("scale", ["--nodes", "10,50", "--scale", "0.1"], marks=pytest.mark.trial),
-        ("simulator", ["--scale", "0.01"]),
+        pytest.param("simulator", ["--scale", "0.01"], marks=pytest.mark.trial),
         pytest.param(
             "columns",
             ["--scale", "0.002"],

@@ -18,9 +18,11 @@ def wait_until(condition, timeout_s=WAIT_S):
 
 async def until(condition, timeout_s=WAIT_S):
     """Wait until a condition holds."""
+    pause_s = 0.005
     async with asyncio.timeout(timeout_s):
         while not condition():
-            await asyncio.sleep(0.005)
+            await asyncio.sleep(pause_s)
+            pause_s = min(pause_s * 1.1, 0.025)  # a long wait leaves the processor to others
 
 
 async def eventually(ask, timeout_s=WAIT_S, interval_s=0.2):

@@ -35,7 +35,7 @@ def commits():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Transaction, "write", noted)
         for seed in range(8):
-            run_seed(seed)
+            run_seed(seed, alone=True)
     return [(old, new) for old, new in found if old is not None]
 
 

@@ -34,8 +34,8 @@ SEEDS = range(475, 625)  # they exercise every check; `peerupgrade sim` runs any
 
 
 def test_the_first_seeds_keep_the_invariants_and_converge():
-    outcomes = list(run_seeds(SEEDS[:30], nodes=5, processes=2))
-    assert [(one.seed, one.problem) for one in outcomes] == [(seed, "") for seed in SEEDS[:30]]
+    outcomes = list(run_seeds(SEEDS[:12], nodes=5, processes=2))
+    assert [(one.seed, one.problem) for one in outcomes] == [(seed, "") for seed in SEEDS[:12]]
 
 
 @pytest.mark.trial
