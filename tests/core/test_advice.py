@@ -76,8 +76,14 @@ def test_the_refusal_of_a_hotfix_names_only_commands_that_are_accepted():
 
 
 def test_a_dead_host_is_to_be_started_or_excluded_whatever_it_has_last_reported():
-    shown = view(member("a", "2.0", health=health()), member("b"), rollout=None)
-    assert {one.ways[0].act for one in told(shown, dead="a") if one.subject == "a"} == {Act.START}
+    failed = at(TurnStep.INSTALL, TurnState.FAILED)
+    for dead, under_way in (
+        (member("a", "2.0", health=health()), None),
+        (brought("a", health=health()), rollout(pause=Hold("a", "unhealthy", 1))),
+        (member("a", turn_progress=failed), rollout(turn("a"))),
+    ):
+        blockers = told(view(dead, member("b"), member("c"), rollout=under_way), dead="a")
+        assert {one.ways[0].act for one in blockers if one.subject == "a"} == {Act.START}
 
 
 def test_a_dead_host_is_not_to_be_skipped_while_the_acting_version_must_fall():
