@@ -59,8 +59,10 @@ class HeldStore:
 
 
 class HeldDriver(Driver):
-    def __init__(self, core, ports, *others):
-        super().__init__(core, replace(ports, store=HeldStore(ports.store, core)), *others)
+    def __init__(self, core, ports, *others, **options):
+        super().__init__(
+            core, replace(ports, store=HeldStore(ports.store, core)), *others, **options
+        )
 
 
 if __name__ == "__main__":
