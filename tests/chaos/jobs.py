@@ -20,10 +20,12 @@ A run of the job lasts from its first tick to its last. There are three checks:
 So trouble of a node that does not have the master's lock explains nothing.
 """
 
+from bisect import bisect_left
 from collections import defaultdict
 from dataclasses import dataclass
 from itertools import combinations, pairwise
 from math import inf
+from operator import itemgetter
 
 from peerupgrade.adapters.redis.link import REPLY_MIN_S
 from peerupgrade.adapters.redis.lock import _UPTIME_ERROR_S
@@ -118,16 +120,20 @@ def _check_order(runs, by_kind, verdict):
             problem = f"{old.node} and {new.node} both had the epoch {old.epoch}"
         else:
             continue
-        kinds = [
-            line["kind"]
-            for line in (*by_kind["frozen"], *by_kind["stalled"])
-            if line.get("start") == old.start
-            and line["began_s"] <= new.began_s <= old.at_s <= line["at_s"] + ENDS_WITHIN_S
-        ]
+        kinds = [kind for kind in names if _stood_still(old, new.began_s, by_kind[kind])]
         if kinds and old.epoch < new.epoch:
             verdict.counts[names[kinds[0]]] += 1
         else:
             verdict.violated({"at_s": second.began_s}, f"S60: {problem}")
+
+
+def _stood_still(run, since_s, standstills):
+    """True if a run's process had no time to end it, even between two of its standstills."""
+    until_s = None
+    for line in standstills:
+        if line.get("start") == run.start and line["began_s"] <= max(since_s, until_s or since_s):
+            until_s = line["at_s"] + ENDS_WITHIN_S
+    return until_s is not None and since_s <= run.at_s <= until_s
 
 
 # --- pauses ---------------------------------------------------------------------------------------
@@ -144,7 +150,12 @@ def _check_pauses(lines, by_kind, verdict):
     if not wanted["spares_nodes"]:
         causes += [_Cause(*times, elect_s) for times in _without_candidates(lines)]
     with_job = {line["node"] for line in by_kind["has job"]}
-    ticks = [t["at_s"] for t in by_kind["tick"] if wanted["at_s"] < t["at_s"] < over["at_s"]]
+    # The last tick of a replaced master would separate a pause from the elections that explain it.
+    ticks = [
+        tick["at_s"]
+        for tick in by_kind["tick"]
+        if wanted["at_s"] < tick["at_s"] < over["at_s"] and not _is_outdated(tick, elections)
+    ]
     longest_s = longest_after_s = 0.0
     for began_s, ended_s in pairwise([wanted["at_s"], *ticks, over["at_s"]]):
         if ended_s - began_s < TICK_S + STALL_S:
@@ -166,6 +177,11 @@ def _check_pauses(lines, by_kind, verdict):
             )
     verdict.seconds["longest pause of the job"] = round(longest_s, 2)
     verdict.seconds["longest pause after the last fault"] = round(longest_after_s, 2)
+
+
+def _is_outdated(tick, elections):
+    known = bisect_left(elections, tick["at_s"], key=itemgetter("at_s"))
+    return known > 0 and tick["epoch"] < int(elections[known - 1].get("epoch", 0))
 
 
 def _uncovered_s(began_s, ended_s, causes):

@@ -91,6 +91,18 @@ def test_no_other_freeze_excuses_an_overlap(node, began_s, ended_s):
     Record().runs("b", 6, 9).add(ended_s, "frozen", node, began_s=began_s).reports("at once")
 
 
+@pytest.mark.parametrize(("again_s", "reported"), [(7.1, []), (7.5, ["at once"])])
+def test_a_second_freeze_excuses_an_overlap_only_if_it_follows_at_once(again_s, reported):
+    record = Record().runs("b", 6, 6).add(7, "frozen", "a", began_s=5)
+    record.add(9.9, "frozen", "a", began_s=again_s).reports(*reported)
+
+
+@pytest.mark.parametrize(("back_s", "reported"), [(20.5, []), (21.5, ["for 11.50 s"])])
+def test_the_last_tick_of_a_replaced_master_does_not_end_a_pause(back_s, reported):
+    record = Record().add(13, "history", step="master", by="agent", epoch=6)
+    record.add(13.5, "tick", "a", epoch=5, run=0).runs("b", 7, back_s).reports(*reported)
+
+
 def test_an_epoch_that_falls_is_reported_also_after_a_wipe():
     record = Record().add(10, "outage", began_s=10, forgets=True)
     record.runs("b", 1, 16).reports("the epoch falls from 5 on a to 1 on b")
