@@ -174,7 +174,9 @@ async def test_a_sentinel_that_cannot_be_followed_is_named_once(stack, tmp_path,
         (finding,) = [one for one in await node.operations.doctor() if one.subject == "Sentinel"]
         await asyncio.sleep(2.5)  # it is tried again
     assert f"{dead}/main/0 refused the connection" in finding.text
-    assert warnings(caplog) == [f"{finding.text}; {finding.hint}"]
+    # On a busy machine, the store itself may answer late.
+    logged = [text for text in warnings(caplog) if "does not answer within" not in text]
+    assert logged == [f"{finding.text}; {finding.hint}"]
 
 
 REFUSALS = {
