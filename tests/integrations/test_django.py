@@ -147,9 +147,10 @@ def test_the_rules_of_a_deploy_on_sqlite(tmp_path, sqlite):
 @pytest.mark.trial
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"])
 @pytest.mark.parametrize("module", ["histories", "values"])
-def test_many_generated_histories(module, database, tmp_path, request):
+@pytest.mark.parametrize("seeds", ["0-10", "10-20", "20-30", "30-40"])
+def test_many_generated_histories(module, database, seeds, tmp_path, request):
     request.getfixturevalue(database)
-    run_in_example(tmp_path, module, SEEDS="0-40")
+    run_in_example(tmp_path, module, SEEDS=seeds)
 
 
 # --- three changes under load ---------------------------------------------------------------------
