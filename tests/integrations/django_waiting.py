@@ -4,6 +4,7 @@ import re
 import shlex
 import sys
 import uuid
+from enum import Enum
 from functools import partial
 from unittest import mock
 
@@ -70,6 +71,13 @@ class Column(models.TextChoices):
     OLD = "fax"
 
 
+class Source(Enum):
+    FIRST = 1
+
+    def __init__(self, _):
+        self.column = "fax"
+
+
 class Helper:
     LIMIT = 5
 
@@ -113,6 +121,8 @@ def import_helpers(apps, _):
         (m.RunPython.noop, "fax", False),
         (lambda rows, _: rows.update(a=Column.OLD, b=list(Column), c=Helper.LIMIT), "size", False),
         (lambda rows, _: rows.update(a=THIS_MODULE.COLUMN, b=settings.OLD_COLUMN), "size", False),
+        (lambda rows, _: rows.update(a=F(Source.FIRST.column)), "fax", True),
+        (lambda row, _: Text.ONE.read(row), "fax", True),
         (import_constants, "size", False),
         (import_constants, "fax", True),
         (lambda rows, _: rows.update(a=F(Column.OLD)), "fax", True),
@@ -133,6 +143,47 @@ def test_which_code_may_copy(code, field, may_read):
     model = deploys.state_of(FIRST).models["club", "item"]
     operation = m.RunPython(code) if callable(code) else m.RunSQL(code)
     assert Code(operation).may_read(model, field, follows_app=True) == may_read
+
+
+class Methods:
+    column = property(lambda _: "fax")
+
+    def read(self, item):
+        return self._look(item)
+
+    def _look(self, item):
+        return item.fax
+
+    @classmethod
+    def first(cls, items):
+        return items[0].fax
+
+
+class Text(Methods, models.TextChoices):
+    ONE = "one"
+
+
+class Integer(Methods, models.IntegerChoices):
+    ONE = 1
+
+
+@pytest.mark.parametrize(
+    "constant",
+    [Text, Text.ONE, Integer.ONE]
+    + [type(f"Own{kind.__name__}", (Methods, kind), {})() for kind in (str, tuple, dict)],
+    ids=lambda constant: type(constant).__name__,
+)
+def test_the_methods_of_a_constant_may_copy_if_the_code_names_them(constant):
+    model = deploys.state_of(FIRST).models["club", "item"]
+
+    def may_read(code, field="fax"):
+        return Code(m.RunPython(code)).may_read(model, field, follows_app=True)
+
+    assert may_read(lambda row, _: constant.read(row))
+    assert may_read(lambda rows, _: constant.first(rows))
+    assert may_read(lambda rows, _: rows.update(new=F(constant.column)))
+    assert not may_read(lambda row, _: (constant.read(row), constant.first([row])), "size")
+    assert not may_read(lambda rows, _: rows.update(new=constant))
 
 
 def test_a_name_is_not_taken_for_a_harmless_statement():

@@ -50,11 +50,14 @@ class Code:
         self._words: set[str] = set()
         self._drops = ""
         self._seen: list[object] = []
+        self._classes: set[type] = set()  # of constants, such as choices and named tuples
         self._is_obscure = False
         for one in filter(is_opaque, flattened(operation)):
             if isinstance(one, migrations.RunPython | migrations.RunSQL):
                 self._search(one.code if isinstance(one, migrations.RunPython) else one.sql)
             self._use(type(one).__module__)
+        if not self._is_obscure:  # or there would be classes of anything, not only of constants
+            self._search_methods()
 
     def mentions(self, *names: str) -> bool:
         """Return whether the code may spell one of these names."""
@@ -98,6 +101,7 @@ class Code:
     def _search(self, value: Any) -> None:
         if any(value is one for one in self._seen):
             return
+        self._classes.update((value if isinstance(value, EnumType) else type(value)).__mro__)
         if isinstance(value, str):
             self._search_text(value)
         elif isinstance(value, _COLLECTIONS):
@@ -120,6 +124,20 @@ class Code:
             self._use(getattr(value, "__module__", None) or type(value).__module__)
             if not callable(value) and not self._is_obscure:
                 self._search(repr(value))  # such as F("price")
+
+    def _search_methods(self) -> None:
+        """Search the methods of constants that the code names, and then those that these name."""
+        searched: set[tuple[type, str]] = set()
+        while named := {
+            (kind, name): attribute
+            for kind in self._classes
+            if not _is_harmless(kind.__module__)
+            for name, attribute in vars(kind).items()
+            if (kind, name) not in searched and not name.endswith("_") and self.mentions(name)
+        }:
+            searched.update(named)
+            for one in named.values():  # a property or a class method has a function inside
+                self._search(getattr(one, "fget", getattr(one, "__func__", one)))
 
     def _search_text(self, text: str) -> None:
         for statement in text.lower().split(";"):
