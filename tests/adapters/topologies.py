@@ -47,7 +47,7 @@ def port_of(server):
 
 
 @contextlib.asynccontextmanager
-async def sentinel(directory, binary, primary_port, password="", epoch=0):
+async def sentinel(directory, binary, primary_port, password="", epoch=0, *, peers=()):
     """Start a Sentinel that starts no failover before `kill_primary`; `password`: its own."""
     directory.mkdir()
     port = free_port()
@@ -60,6 +60,7 @@ async def sentinel(directory, binary, primary_port, password="", epoch=0):
         "sentinel down-after-milliseconds main 600000",
         "sentinel failover-timeout main 2000",
         f"sentinel config-epoch main {epoch}",
+        *(f"sentinel known-sentinel main 127.0.0.1 {peer} {peer:040}" for peer in peers),
         *([f"requirepass {password}"] if password else []),
     ]
     config = directory / "sentinel.conf"

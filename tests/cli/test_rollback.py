@@ -3,6 +3,7 @@
 import pytest
 from fake_node import AT_2, MEMBERS, serving
 
+from peerupgrade.api import responses
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.model.collections import CollectionView
@@ -40,7 +41,14 @@ def test_it_shows_its_plan_and_starts(run, node):
     assert "the rollback to 1.0 started" in err
 
 
-def test_without_a_version_it_offers_the_previous_one(run, node):
+@pytest.fixture(params=["this release", "an older release"])
+def any_release(request, monkeypatch):
+    """An older node does not say where a rollback leads, so the command works that out."""
+    if request.param == "an older release":
+        monkeypatch.setattr(responses, "rollback_target", lambda _snapshot: None)
+
+
+def test_without_a_version_it_offers_the_previous_one(run, node, any_release):
     node.knows(record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=None))
     assert "name one: peerupgrade rollback VERSION" in run("rollback", "--yes")[2]
     last = CompletedUpgrade("1.0", "2.0", 1, 2)
@@ -109,6 +117,13 @@ def test_during_a_rollout_it_offers_the_last_good_release(run, node):
     assert code == ExitCode.OK, err
     assert [(str(one.version), one.now) for one in node.asked] == [("2.0", True)]
     assert "the rollout to 3.0 is given up" in out
+
+
+def test_every_node_is_asked_for_the_version_before_the_rollout(run, node, any_release):
+    in_rollout(node)
+    code, _, err = run("rollback", "--yes")
+    assert code == ExitCode.OK, err
+    assert [str(one.version) for one in node.asked] == ["2.0"]
 
 
 def test_another_version_is_refused_with_the_way_that_works(run, node):

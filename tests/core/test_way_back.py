@@ -34,8 +34,9 @@ def newer(name, preparation=None, **changes):
     return able(name, preparation, installed="2.0", **changes)
 
 
-def test_a_rollback_orders_its_own_release_to_be_prepared():
-    shown = view(newer("a"), able("b"), rollout=rollout(rollback=True))
+@pytest.mark.parametrize("state", [{}, {"turn_progress": UPGRADED}, {"health": BROKEN}])
+def test_a_rollback_orders_its_own_release_to_be_prepared(state):
+    shown = view(newer("a", **state), able("b"), rollout=rollout(rollback=True))
     (ordered,) = rollout_decision(shown, NOW_MS, ()).record.rollout.preparing
     assert (ordered.node, ordered.version) == ("a", OLD)
 

@@ -93,6 +93,19 @@ async def test_containers_that_warm_up_and_drain_do_not_restart_the_bake_time(cl
     assert node.is_active("2.0")
 
 
+async def test_the_minute_of_a_warm_up_begins_when_the_startup_ends(cluster):
+    await cluster.start("old", "1.0")
+    node = await cluster.start("new", "2.0", lambda node: node.expect_startup(), bake_s=30)
+    await cluster.stop("old", leave=True)
+    await cluster.advance(minutes=2)
+    node.startup_done()
+    await answer(cluster, node, 503, 40)
+    (blocker,) = (await node.operations.report()).blockers
+    assert "warm up" in blocker.evidence
+    await answer(cluster, node, 200, 60)
+    assert node.is_active("2.0")
+
+
 async def test_a_release_that_is_replaced_before_it_is_ever_ready_does_not_pass(
     cluster, monkeypatch
 ):

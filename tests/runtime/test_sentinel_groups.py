@@ -278,3 +278,20 @@ async def test_a_slow_sentinel_breaks_the_tie_between_two_others(stack, tmp_path
     slow.hold()
     asyncio.get_running_loop().call_later(0.5, slow.heal)
     assert await link_to(url_of(*ports, slow.port), 30).find_primary() == ("127.0.0.1", right)
+
+
+async def test_an_unlisted_sentinel_names_the_new_primary_before_the_listed_one(stack, tmp_path):
+    binary, old, new = find_server(), free_port(), free_port()
+    # Sentinels meet through their primary. Without one, the listed Sentinel never learns the news.
+    unlisted = await stack.enter_async_context(
+        topologies.sentinel(tmp_path / "unlisted", binary, new, epoch=1)
+    )
+    listed = await stack.enter_async_context(
+        topologies.sentinel(tmp_path / "listed", binary, old, peers=[unlisted])
+    )
+    sentinels = link_to(url_of(listed)).access.sentinels
+
+    async def finds_the_new_one():  # an answer that is late is not awaited
+        return await sentinels.find_primary(10) == ("127.0.0.1", new)
+
+    await eventually(finds_the_new_one)
