@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from itertools import count
-from operator import methodcaller
 from typing import cast
 
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS, Layout
@@ -18,7 +17,7 @@ BOOKS = ("told", "told-url", "raises", "commands")  # see `ports.Store.read_note
 
 def _key(name: str) -> str:
     """Declare a property of `Keys` whose value is this name with the cluster's prefix."""
-    return cast("str", property(methodcaller("_named", name)))
+    return cast("str", property(lambda keys: keys.named(name)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +52,13 @@ class Keys:
                 hint="choose a name without { and }",
             )
 
-    def _named(self, name: str) -> str:
+    def named(self, name: str) -> str:
+        """Return a name with the prefix of the cluster."""
         return f"pu:{{{self.cluster}}}:{name}"
 
     def notes(self, book: str) -> str:
         """Return the key of a hash in which nodes keep notes, such as sent notifications."""
-        return self._named(book)
+        return self.named(book)
 
     @property
     def kinds(self) -> dict[str, str]:
@@ -81,12 +81,12 @@ class Keys:
 
     def records(self, collection: str) -> str:
         """Return the key of the hash that holds the documents of a collection."""
-        return self._named(f"data:{collection}")
+        return self.named(f"data:{collection}")
 
     def data(self, collection: str) -> tuple[str, ...]:
         """Return a collection's keys for records and bookkeeping, in the Lua scripts' order."""
         kinds = ("about", "expiry", "parked", "skipped")
-        named = (self._named(f"{kind}:{collection}") for kind in kinds)
+        named = (self.named(f"{kind}:{collection}") for kind in kinds)
         return (self.records(collection), *named, self.collections)
 
     def targets(self, database: int) -> tuple[str, str]:
