@@ -52,6 +52,8 @@ DROP_CHECK = [  # it runs again after a downgrade
     "if '@_rule' in str(sa.inspect(op.get_bind()).get_check_constraints('item')):",
     "    with op.batch_alter_table('item') as batch: batch.drop_constraint('@_rule')",
 ]
+# On SQLite, Alembic rebuilds the table for that, and warns the author if an index gets lost.
+MAY_LOSE_INDEX = pytest.mark.filterwarnings("ignore:Skipped unsupported reflection of expression")
 KEEP_VIEWS = "PRAGMA legacy_alter_table = ON"  # or SQLite cannot rebuild a table that has a view
 KINDS = ["rename", "convert", "remove", "remove with default", "drop", "copy", "copy and drop"]
 
@@ -232,7 +234,7 @@ def outcomes_of(seed, project):
 @pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 @pytest.mark.parametrize(
     "seeds",
-    [(2, 4), pytest.param(range(*MANY), marks=pytest.mark.trial)],
+    [(2, 4), pytest.param(range(*MANY), marks=[pytest.mark.trial, MAY_LOSE_INDEX])],
     ids=["few", "many"],
 )
 def test_every_accepted_write_is_found_in_the_end(dialect, seeds, request, tmp_path):
