@@ -4,10 +4,11 @@ import json
 import os
 import subprocess
 import sys
-import sysconfig
 import tarfile
 
 import pytest
+
+from tests.support.programs import program
 
 
 def run(*command, **options):
@@ -18,6 +19,7 @@ def run(*command, **options):
 
 @pytest.mark.trial(ci=True)
 def test_a_wheel_from_the_sdist_does_the_main_job(tmp_path):
+    """It runs on the newest supported Python, because all other tests have the oldest."""
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check")
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path)
     (sdist,) = tmp_path.glob("peerupgrade-*.tar.gz")
@@ -25,11 +27,9 @@ def test_a_wheel_from_the_sdist_does_the_main_job(tmp_path):
         assert [name for name in archive.getnames() if name.endswith(".whl")] == []
     run(*pip, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", tmp_path, sdist)
     (wheel,) = tmp_path.glob("peerupgrade-*.whl")
-    run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "venv")
-    run(*pip, "--python", tmp_path / "venv", "install", "--no-deps", wheel)
-    # Its dependencies are those of this environment, so the test needs no network.
-    (packages,) = (tmp_path / "venv").glob("lib/python*/site-packages")
-    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    run(program("newest-python"), "-m", "venv", "--without-pip", tmp_path / "venv")
+    options = ("--no-compile", "--constraint", "scripts/constraints.txt")
+    run(*pip, "--python", tmp_path / "venv", "install", *options, wheel)
     found = run(
         tmp_path / "venv/bin/peerupgrade",
         *("demo", "--json"),
