@@ -34,6 +34,7 @@ settings.load_profile("behaviour")
 _FIRST = (
     *("acceptance", "benchmarks", "api", "sim", "ui", "guide"),
     *("contract", "testing", "typed", "collections", "integrations", "agent"),
+    *("sql", "loadtest", "upgradetest", "peers", "releases", "runtime"),
 )
 
 

@@ -33,7 +33,8 @@ def leaked_since(before):
     while opened := [fd for inode, fd in open_sockets().items() if inode not in before]:
         if not pauses_s:
             return [_describe(fd) for fd in opened]
-        gc.collect()  # a socket that nothing refers to warns now, while its own test is running
+        if pauses_s[0] > 0.03:  # most sockets close before, and a collection is expensive
+            gc.collect()  # a socket that nothing refers to warns now, while its own test is running
         time.sleep(pauses_s.pop(0))
     return []
 
