@@ -87,7 +87,20 @@ def test_a_drained_member_is_a_blocker_with_or_without_a_rollout(step):
         again = "start the agent of a again" in told.remedy
         assert again == (step is TurnStep.UNDRAIN)
     in_turn = rollout(turn(abandoned=True))
-    assert "drained" not in codes(view(left, rollout=in_turn))
+    assert ("drained", "a") not in codes(view(left, rollout=in_turn))
+
+
+@pytest.mark.parametrize("step", [TurnStep.RETURN, TurnStep.UNDRAIN])
+@pytest.mark.parametrize("goes_back", [False, True])
+def test_all_advice_for_a_member_that_is_too_new_begins_with_another_release(step, goes_back):
+    """It stands by however often it is repaired or started."""
+    left = member("a", "3.0", turn_progress=at(step, TurnState.DRAINED))
+    left = replace(left, lowest=V("2.0"), membership=MembershipState.STANDBY, operating_revision=0)
+    rolls = replace(rollout(), downgrade=True, version=V("1.0")) if goes_back else None
+    found = find_blockers(view(left, member("b"), rollout=rolls), NOW_MS)
+    first = {one.code: one.ways[0] for one in found if one.subject == "a"}
+    assert first.keys() == {"too_new", "drained", *["member_down"] * goes_back}
+    assert {(way.act, *way.arguments) for way in first.values()} == {("install", "1.0")}
 
 
 @pytest.mark.parametrize("state", [TurnState.DRAINED, TurnState.RUNNING, TurnState.FAILED])

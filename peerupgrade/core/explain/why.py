@@ -8,7 +8,7 @@ liveness and leases.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
@@ -53,6 +53,7 @@ from peerupgrade.core.reasons.member_reasons import (
     expected_back,
     program_unhealthy,
     suspended,
+    too_new,
 )
 from peerupgrade.core.reasons.node_reasons import store_refuses, store_unreachable
 from peerupgrade.core.reasons.rollout_reasons import baking, under_way
@@ -111,8 +112,19 @@ def offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) ->
     """Return the blockers with only the ways on that do no harm, and would be accepted."""
     offers = Offers(snapshot)
     if is_formed(snapshot):
-        found = with_caution(found, snapshot, liveness)
+        found = with_caution(_with_fitting_release(list(found)), snapshot, liveness)
     return [replace(one, ways=offers.of(one.ways, one.code) or (wait(),)) for one in found]
+
+
+def _with_fitting_release(blockers: list[Blocker]) -> Iterator[Blocker]:
+    """Advise no repair or start for a member that is too new, because it would still stand by."""
+    remedies = {one.subject: one.ways for one in blockers if one.code is too_new.code}
+    for blocker in blockers:
+        remedy = remedies.get(blocker.subject) if blocker.code.has(Trait.MEMBER) else None
+        if remedy and blocker.ways[0].act in (Act.FIX, Act.START):
+            yield replace(blocker, ways=(*remedy, *blocker.ways[1:]))
+        else:
+            yield blocker
 
 
 def _failing_requests(
