@@ -15,7 +15,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 150
+    timeout-minutes: 300
     container:
       image: debian:bookworm
       # Some tests mount file systems and start systemd in a container of their own.

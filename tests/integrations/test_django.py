@@ -144,7 +144,7 @@ def test_the_rules_of_a_deploy_on_sqlite(tmp_path, sqlite):
     run_in_example(tmp_path, "plans", "waiting", "operations", is_in_memory=True)
 
 
-@pytest.mark.trial
+@pytest.mark.trial(bulk=True)
 @pytest.mark.parametrize("database", ["postgresql", "sqlite"])
 @pytest.mark.parametrize("module", ["histories", "values"])
 @pytest.mark.parametrize("seeds", ["0-10", "10-20", "20-30", "30-40"])

@@ -209,7 +209,7 @@ def databases(server):
         ("sqlite", range(20)),
         ("postgresql", range(10)),
         *(
-            pytest.param(dialect, range(n, n + 125), marks=pytest.mark.trial)
+            pytest.param(dialect, range(n, n + 125), marks=pytest.mark.trial(bulk=True))
             for n in range(10, 1010, 125)
             for dialect in ("sqlite", "postgresql")
         ),

@@ -54,6 +54,8 @@ DROP_CHECK = [  # it runs again after a downgrade
 ]
 # On SQLite, Alembic rebuilds the table for that, and warns the author if an index gets lost.
 MAY_LOSE_INDEX = pytest.mark.filterwarnings("ignore:Skipped unsupported reflection of expression")
+# On SQLite, older releases of SQLAlchemy find only one check in each line, so cannot drop a second.
+BETWEEN_PARTS = ",\n" if sa.__version__.startswith("2.0.") else ", "
 KEEP_VIEWS = "PRAGMA legacy_alter_table = ON"  # or SQLite cannot rebuild a table that has a view
 KINDS = ["rename", "convert", "remove", "remove with default", "drop", "copy", "copy and drop"]
 
@@ -70,7 +72,7 @@ class History:
         self.rules = {field: self.random_rule(kind) for field, kind in self.kinds.items()}
         rules = [rule.replace("@", field) for field, rule in self.rules.items()]
         checks = [rule for rule in rules if "CHECK" in rule]
-        parts = ", ".join([*(f"{field} integer" for field in self.old), *checks])
+        parts = BETWEEN_PARTS.join([*(f"{field} integer" for field in self.old), *checks])
         table = f"CREATE TABLE item (id integer PRIMARY KEY, {parts})"
         project.add("first", table, *(rule for rule in rules if rule not in checks))
         project.upgrade()
@@ -234,7 +236,7 @@ def outcomes_of(seed, project):
 @pytest.mark.parametrize("dialect", ["sqlite", "postgresql"])
 @pytest.mark.parametrize(
     "seeds",
-    [(2, 4), pytest.param(range(*MANY), marks=[pytest.mark.trial, MAY_LOSE_INDEX])],
+    [(2, 4), pytest.param(range(*MANY), marks=[pytest.mark.trial(bulk=True), MAY_LOSE_INDEX])],
     ids=["few", "many"],
 )
 def test_every_accepted_write_is_found_in_the_end(dialect, seeds, request, tmp_path):
