@@ -54,8 +54,8 @@ DROP_CHECK = [  # it runs again after a downgrade
 ]
 # On SQLite, Alembic rebuilds the table for that, and warns the author if an index gets lost.
 MAY_LOSE_INDEX = pytest.mark.filterwarnings("ignore:Skipped unsupported reflection of expression")
-# On SQLite, older releases of SQLAlchemy find only one check in each line, so cannot drop a second.
-BETWEEN_PARTS = ",\n" if sa.__version__.startswith("2.0.") else ", "
+# On SQLite, older releases of SQLAlchemy can read a check only if its line ends with it.
+GAP = "\n" if sa.__version__.startswith("2.0.") else " "
 KEEP_VIEWS = "PRAGMA legacy_alter_table = ON"  # or SQLite cannot rebuild a table that has a view
 KINDS = ["rename", "convert", "remove", "remove with default", "drop", "copy", "copy and drop"]
 
@@ -72,8 +72,8 @@ class History:
         self.rules = {field: self.random_rule(kind) for field, kind in self.kinds.items()}
         rules = [rule.replace("@", field) for field, rule in self.rules.items()]
         checks = [rule for rule in rules if "CHECK" in rule]
-        parts = BETWEEN_PARTS.join([*(f"{field} integer" for field in self.old), *checks])
-        table = f"CREATE TABLE item (id integer PRIMARY KEY, {parts})"
+        parts = f",{GAP}".join([*(f"{field} integer" for field in self.old), *checks])
+        table = f"CREATE TABLE item (id integer PRIMARY KEY, {parts}{GAP})"
         project.add("first", table, *(rule for rule in rules if rule not in checks))
         project.upgrade()
 
