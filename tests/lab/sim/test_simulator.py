@@ -30,7 +30,8 @@ from peerupgrade.lab.sim.workers import Workers
 from peerupgrade.lab.sim.world import World
 from tests.support.waiting import wait_until
 
-SEEDS = range(475, 625)  # they exercise every check; `peerupgrade sim` runs any number
+SEEDS = range(475, 625)  # `peerupgrade sim` runs any number
+FENCED_HOOK_SEED = 103  # in few seeds does a replaced master try to save a hook's progress
 
 
 def test_the_first_seeds_keep_the_invariants_and_converge():
@@ -43,6 +44,7 @@ def test_every_seed_keeps_the_invariants_and_converges():
     campaign = Campaign()
     for outcome in run_seeds(SEEDS, nodes=5, processes=2):
         campaign.add(outcome)
+    campaign.add(run_seed(FENCED_HOOK_SEED, alone=True))
     assert [f"seed {one.seed}: {one.problem}" for one in campaign.failed] == []
     # Reaching all crash points takes more seeds.
     assert [one for one in campaign.never_fired if one.split()[0] not in ("before", "after")] == []
