@@ -92,7 +92,7 @@ class Platform:
     async def serves_more(self):
         goal = self.load.answers.total() + 20
         await until(lambda: self.load.failed or self.load.answers.total() >= goal)
-        assert self.load.failed == {}
+        assert not self.load.failed, self.load.failed
 
     async def _post(self, port, path):
         async with self.session.post(f"http://127.0.0.1:{port}/{path}") as response:
@@ -139,4 +139,4 @@ async def under_load(migrate, serve, kind=Platform):
         finally:
             platform.close()
     print(f"{load.failed.total()} bad requests, {load.answers.total()} good ones")
-    assert load.failed == {}
+    assert not load.failed, load.failed
