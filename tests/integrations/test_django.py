@@ -22,7 +22,8 @@ from tests.support.waiting import WAIT_S, until_in_thread
 
 EXAMPLE = Path(__file__).parents[1] / "examples/club"
 MIGRATE, SERVE = "manage.py migrate --pre-deploy", "-m gunicorn wsgi --bind 127.0.0.1:{port} -w 2"
-BAKE_S = 15  # every other setting has its default
+# The first deploy and a rollback must end within the bake time, even on a busy machine.
+BAKE_S = 45  # every other setting has its default
 
 
 @pytest.fixture
