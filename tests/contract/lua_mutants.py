@@ -84,6 +84,17 @@ _CHANGES = {
         ("R39 expired", "if «receives_documents»"),
         ("R39 layout", "layout ~= (known[3] or '0')"),
     ],
+    "_job_locks": [("R90 term", "about_jobs[2] == about_jobs[1]", "true")],
+    "hold_job": [
+        ("R90 taken", "not lock and", ""),
+        ("R90 offered", "and «is_offered» and redis", "true"),
+        ("R90 master", "redis.call('GET', LOCK) == own._master_token", "true"),
+        ("R90 epoch", "redis.call('SET', KEYS[6], epoch)", ""),
+    ],
+    "offer_jobs": [
+        ("R90 fenced", _FENCED),
+        ("R90 late", "is_late(request, {number = own._offered_number})"),
+    ],
     "_partition": [
         ("R38", "redis.call('HGET', KEYS[1], 'identity') ~= identity"),
         ("R1 epoch", "tonumber(request.epoch) < tonumber(record.epoch)"),
@@ -99,8 +110,7 @@ _CHANGES = {
         ("R29 old version", "< tonumber(record.raised_revision)", "< 0"),
         ("R30 age", "age_ms > tonumber(known)"),
         ("R74 served", "fields.verification ~= '0' and «fields.membership == 'serving'»"),
-        ("R75 age", "tonumber(known) >= lifted"),
-        ("R75 again", "tonumber(record.epoch) < first"),
+        ("R75 clock", "tonumber(known) >= lifted"),
         ("R30 gap", "known + NUMBER_GAP", "known"),
         ("R30 anonymous", "is_anonymous"),
         ("R35 list", "not continues(listed, known)"),

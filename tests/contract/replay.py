@@ -40,7 +40,7 @@ class Served:
     request: object
     now_ms: int
     identity: str
-    lock_token: str
+    lock: tuple
     reply: object
     broadcasts: list
     after: object
@@ -60,12 +60,12 @@ def simulate(seed, monkeypatch):
     events, execute, copy_state = [], redis_servers.execute, StoreState.copy
 
     def record(state, request, now_ms, identity):
-        token = state.lock.token if now_ms < state.lock.until_ms else ""
+        lock = (state.lock.token if now_ms < state.lock.until_ms else "", state.lock.epoch)
         entries = len(state.history)
         reply, broadcasts = execute(state, request, now_ms, identity)
         after, history = snapshot(state, now_ms, identity), state.history[entries:]
         served = (reply, list(broadcasts), after, history)
-        events.append(Served(state, request, now_ms, identity, token, *served))
+        events.append(Served(state, request, now_ms, identity, lock, *served))
         return reply, broadcasts
 
     def record_copy(state):
@@ -136,8 +136,8 @@ class Replay:
         if process == "anonymous":  # receipts have tests of their own
             await side.raw.hset(side.keys.receipts, "renamed_ms", renamed_ms)
         await side.raw.hset(_SETTING, mapping={"now_ms": served.now_ms, "process": process})
-        if isinstance(request, requests.Claim):  # the lock has tests of its own
-            await side.raw.set(side.keys.lock, served.lock_token)
+        if isinstance(request, requests.Claim | requests.HoldJob):  # the lock has its own tests
+            await side.raw.mset({side.keys.lock: served.lock[0], side.keys.epoch: served.lock[1]})
         reply = await side.store.call(request)
         assert _unordered(reply) == _unordered(served.reply), request
         is_read = isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Fetch)

@@ -275,14 +275,16 @@ class Stage:
 
     async def make_young(self):
         """Where the age is no matter of chance the epoch after a doubt is none, too."""
-        later_ms = clock_ms() + HOUR_MS
-        self.state.record = replace(self.state.record, created_at_ms=later_ms)
+        await self.set_created(clock_ms() + HOUR_MS)
+
+    async def set_created(self, at_ms):
+        self.state.record = replace(self.state.record, created_at_ms=at_ms)
         if isinstance(self.side, MemorySide):
             self.side.cluster.state.record = replace(
-                self.side.cluster.state.record, created_at_ms=later_ms
+                self.side.cluster.state.record, created_at_ms=at_ms
             )
             return
-        await self.side.raw.hset(self.side.keys.record, "created_at_ms", str(later_ms))
+        await self.side.raw.hset(self.side.keys.record, "created_at_ms", str(at_ms))
         forget(self.side.store)
 
     # --- faults -----------------------------------------------------------------------------------

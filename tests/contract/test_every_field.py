@@ -207,6 +207,18 @@ async def new_master(stage, kind):
     return [full(kind, token="n1")]
 
 
+@example(r.OfferJobs)
+async def later_offer(stage, kind):
+    await stage.call(r.OfferJobs(**as_master(stage), number=1, jobs={}))
+    return [full(kind, **as_master(stage), number=2)]
+
+
+@example(r.HoldJob)
+async def vacant_job(stage, kind):
+    await stage.call(r.OfferJobs(**as_master(stage), number=1, jobs={"sweep": ()}))
+    return [full(kind, generation="g", name="sweep", epoch=0)]
+
+
 @example(r.Commit)
 async def decision(stage, kind):
     state, record = stage.state, full(ClusterRecord, generation="g", downgrades=0)

@@ -1,7 +1,5 @@
 """Joining, reporting and leaving: every store answers as `adapters.memory_store` says."""
 
-import asyncio
-
 import pytest
 
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
@@ -30,7 +28,7 @@ from peerupgrade.core.messages.requests import (
     SetHold,
 )
 from peerupgrade.core.model.member import MembershipState
-from peerupgrade.core.model.record import ClusterRecord, Probation
+from peerupgrade.core.model.record import ClusterRecord, Probation, epoch_by_clock
 from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from tests.contract.stage import (
@@ -543,14 +541,16 @@ class TestAttach:
         assert restored.epoch > old.lifted_epoch + HOUR_MS / 2
 
     @pytest.mark.asyncio
-    async def test_a_lift_counts_the_age_of_the_cluster(self, stage):
+    async def test_each_claim_follows_the_clock_once_the_epochs_are_lifted(self, stage):
         await formed(stage)
-        await asyncio.sleep(0.05)
-        lifted = stage.state.record.lifted_epoch
-        await stage.ask_lock(ReleaseLock("m1"))
-        await stage.ask_lock(AcquireLock("n1", HOUR_MS))
-        claimed = await stage.side.store.call(Claim("n", "n1", lifted))
-        assert claimed.epoch >= lifted + 50
+        await stage.set_created(clock_ms() - HOUR_MS)
+        for token, floor, least in (
+            ("n1", 0, 0),
+            ("n2", stage.state.record.lifted_epoch, epoch_by_clock(clock_ms())),
+        ):
+            await stage.ask_lock(ReleaseLock(stage.state.lock.token))
+            await stage.ask_lock(AcquireLock(token, HOUR_MS))
+            assert least <= (await stage.call(Claim("n", token, floor))).epoch < least + HOUR_MS
 
     @pytest.mark.asyncio
     async def test_replaces_a_cluster_that_has_not_formed(self, stage):

@@ -38,6 +38,7 @@ from peerupgrade.adapters.memory_store.hook_progress import (
     save_hook,
     skip_migration,
 )
+from peerupgrade.adapters.memory_store.job_locks import hold_job, offer_jobs
 from peerupgrade.adapters.memory_store.lock import execute_lock
 from peerupgrade.adapters.memory_store.moving import import_documents, remove
 from peerupgrade.adapters.memory_store.regression import attach
@@ -100,6 +101,8 @@ _RULES: Mapping[type[requests.ServerRequest], Callable[[Transaction, Any], Reply
     requests.TakeSlot: take_slot,
     requests.ReturnSlot: return_slot,
     requests.Claim: claim,
+    requests.OfferJobs: offer_jobs,
+    requests.HoldJob: hold_job,
     requests.Commit: commit,
     requests.SaveHook: save_hook,
     requests.SkipMigration: skip_migration,

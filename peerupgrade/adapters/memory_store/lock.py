@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import assert_never
 
+from peerupgrade.adapters.memory_store.job_locks import vacancies
 from peerupgrade.adapters.memory_store.state import LockState, StoreState
 from peerupgrade.core.messages.broadcasts import Broadcast, LockReleased, MasterHeartbeat
 from peerupgrade.core.messages.locks import (
@@ -43,7 +44,8 @@ def execute_lock(
             members_revision = store.members_revision if store else 0
             members = len(store.members) if store else 0
             heartbeat = MasterHeartbeat(epoch, *known, members_revision, ttl_ms, identity, members)
-            return LockReply(True, 0, lock.epoch), [heartbeat] if epoch else []  # not master yet
+            told: list[Broadcast] = [heartbeat, *(vacancies(store, now_ms) if store else ())]
+            return LockReply(True, 0, lock.epoch), told if epoch else []  # not master yet
         case ReleaseLock(_, successor):
             lock.token, lock.until_ms = "", 0
             return LockReply(True, 0, lock.epoch), [LockReleased(successor)]

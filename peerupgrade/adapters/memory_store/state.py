@@ -17,9 +17,17 @@ from peerupgrade.core.messages.broadcasts import (
     StoreUnverified,
 )
 from peerupgrade.core.messages.replies import Fenced, Reply, Unverified, View
-from peerupgrade.core.messages.requests import Commit, Exclude, ReturnSlot, StoredDocument, TakeSlot
+from peerupgrade.core.messages.requests import (
+    Commit,
+    Exclude,
+    OfferJobs,
+    ReturnSlot,
+    StoredDocument,
+    TakeSlot,
+)
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.job_locks import JobLock
 from peerupgrade.core.model.member import (
     SERVED_MAX,
     STOPPED_MAX,
@@ -35,7 +43,7 @@ from peerupgrade.core.model.member import (
     is_healthy,
 )
 from peerupgrade.core.model.receipts import is_anonymous
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, epoch_by_clock
 from peerupgrade.core.model.schemes import latest_scheme
 from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
 from peerupgrade.core.model.versions import Version
@@ -217,6 +225,8 @@ class StoreState:
     stopped: tuple[StoppedNode, ...] = ()
     served: tuple[ServedRelease, ...] = ()
     ahead: RaiseAhead | None = None
+    offered: OfferJobs | None = None
+    job_locks: dict[str, JobLock] = field(default_factory=dict)
 
     def incarnation_of(self, node_id: str) -> int:
         """Return a node's incarnation, which its writes must carry, or 0 if it may not write."""
@@ -233,6 +243,7 @@ class StoreState:
             notes={book: dict(entries) for book, entries in self.notes.items()},
             lock=dataclasses.replace(self.lock),
             slots=dict(self.slots),
+            job_locks=dict(self.job_locks),
             collections={name: collection.copy() for name, collection in self.collections.items()},
             steps=dict(self.steps),
             writers=None if self.writers is None else dict(self.writers),
@@ -455,13 +466,12 @@ class Transaction:
     def epoch_after(self, known: int, record: ClusterRecord, *, skips: bool) -> int:
         """Return the epoch that follows `known`, and with `skips` all that may be lost, too.
 
-        Once a master with jobs has lifted the epochs (R75), the cluster's age counts from there.
+        Once a master with jobs has lifted the epochs, each one is at least the store's time (R75).
         """
-        first = record.lifted_epoch if known >= record.lifted_epoch else 0  # mutant: R75 age
-        used = known - first
-        skips |= record.epoch < first  # the store may have lost an earlier lift; mutant: R75 again
-        later = self.skip_forgotten_numbers(used, record) if skips else self.next_number(used)
-        return first + later
+        later = self.skip_forgotten_numbers(known, record) if skips else self.next_number(known)
+        if known >= record.lifted_epoch > 0:  # mutant: R75 clock
+            return max(later, epoch_by_clock(self.now_ms))
+        return later
 
     def keep_scheme(self, scheme: str) -> None:
         """Adopt a node's list of versions if the cluster has one, and that is shorter (R35)."""
@@ -512,6 +522,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         refused_release=state.refused_release,
         stopped=state.stopped,
         served=state.served,
+        job_locks=dict(state.job_locks),
     )
 
 

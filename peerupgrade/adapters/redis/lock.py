@@ -55,7 +55,7 @@ _SCRIPTS: Mapping[type[LockRequest], Script] = {
     ExtendLock: Script("_broadcast", "lock_extend"),
     ReleaseLock: Script("_broadcast", "lock_release"),
 }
-_EXTEND_ON_STORE = Script("_server", "_broadcast", "lock_extend")
+_EXTEND_ON_STORE = Script("_clock", "_server", "_broadcast", "_job_locks", "lock_extend")
 _UPTIME_ERROR_S = 1.0  # servers report their uptime in whole seconds
 _LATE_RATIO = 0.45  # of the lock's lifetime, into which two requests must fit with a margin
 _LATE_ANSWERS_MAX = 3  # a single one is normal after a freeze

@@ -59,6 +59,8 @@ from peerupgrade.core.messages.replies import (
     Done,
     Failed,
     Fenced,
+    JobHeld,
+    JobsOffered,
     MemberRead,
     NotMember,
     Refused,
@@ -82,8 +84,10 @@ from peerupgrade.core.messages.requests import (
     Exclude,
     Fence,
     FindSeeds,
+    HoldJob,
     Init,
     Leave,
+    OfferJobs,
     ReadRecord,
     ReadSnapshot,
     ReleaseHold,
@@ -101,6 +105,7 @@ from peerupgrade.core.messages.requests import (
     TakeSlot,
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
+from peerupgrade.core.model.job_locks import JobLock
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import (
     Crash,
@@ -142,6 +147,8 @@ _PARTS: Mapping[type[Request], tuple[str, ...]] = {
     SaveHook: ("_ordered_hooks",),
     Admit: ("_crashes", "_reverts", "_stopped"),
     Attach: ("_reverts",),
+    OfferJobs: ("_job_locks",),
+    HoldJob: ("_job_locks",),
     Leave: ("_crashes", "_stopped"),
     Exclude: ("_crashes", "_stopped"),
 }
@@ -333,18 +340,8 @@ class RedisStore:
         for part in (self.client, self._writer, self._reader, self._data):
             await part.aclose()
 
-    async def _run(
-        self, connection: StoreConnection, request: Request
-    ) -> tuple[Sequence[Any], ClusterRecord | None]:
-        """Run a request's Lua script; return its raw answer and our copy of the cluster's state.
-
-        The copy is the one from before the request. The script omits the state from its answer if
-        it equals that copy.
-        """
-        keys = self._keys
-        names, script = list(self._control_keys), _SCRIPTS[type(request)]
-        if self._is_partition:
-            script = _IN_PARTITION.get(type(request), script)
+    def _keys_for(self, request: Request) -> list[str]:
+        keys, names = self._keys, list(self._control_keys)
         if isinstance(request, Fence):
             names[1] = keys.writers
         if isinstance(request, _DATA_REQUESTS):
@@ -355,6 +352,22 @@ class RedisStore:
             names = list(self._commit_keys)
         elif isinstance(request, SaveHook | SkipMigration | DecideMigration | Admit | Attach):
             names.append(keys.steps)
+        elif isinstance(request, HoldJob):
+            names.append(keys.epoch)
+        return names
+
+    async def _run(
+        self, connection: StoreConnection, request: Request
+    ) -> tuple[Sequence[Any], ClusterRecord | None]:
+        """Run a request's Lua script; return its raw answer and our copy of the cluster's state.
+
+        The copy is the one from before the request. The script omits the state from its answer if
+        it equals that copy.
+        """
+        keys = self._keys
+        names, script = self._keys_for(request), _SCRIPTS[type(request)]
+        if self._is_partition:
+            script = _IN_PARTITION.get(type(request), script)
         known = None if isinstance(request, ReadSnapshot) else self.known
         ask = msgspec.json.encode(_arguments(request, known))
         mark = "" if known is None else mark_of(known)
@@ -468,6 +481,8 @@ def _read_reply(raw: Sequence[Any], view: View) -> Reply:
         case "claimed":
             assert view.record is not None
             return Claimed(view.record.epoch, view)
+        case "jobs_offered":
+            return JobsOffered(tuple(sorted(rest[0])), view)
         case "refused":
             rule, other, tombstone = rest
             member = member_from_fields(_decode(other)) if other else None
@@ -483,6 +498,8 @@ def _read_numbers(status: str, *rest: str, view: View) -> Reply:
     match status:
         case "member":
             return MemberRead(numbers[0], numbers[1], view)
+        case "job_held":
+            return JobHeld(numbers[0], bool(numbers[1]), numbers[2], view)
         case "audited":
             return Audited(bool(numbers[0]), numbers[1])
         case "resolved":
@@ -563,6 +580,7 @@ def _snapshot(
         failed_member=_noted(fields, "_failed_member", Crash),
         stopped=_noted(fields, "_stopped", tuple[StoppedNode, ...]) or (),
         served=_noted(fields, "_served", tuple[ServedRelease, ...]) or (),
+        job_locks=_noted(fields, "_job_locks", dict[str, JobLock]) or {},
         bake_due_ms=_number(fields, "_bake_due_ms"),
     )
 

@@ -47,6 +47,7 @@ _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
     "member": broadcasts.MemberChanged,
     "master_heartbeat": broadcasts.MasterHeartbeat,
     "lock_released": broadcasts.LockReleased,
+    "jobs_vacant": broadcasts.JobsVacant,
     "excluded": broadcasts.MemberExcluded,
     "replaced": broadcasts.MemberReplaced,
     "unverified": broadcasts.StoreUnverified,

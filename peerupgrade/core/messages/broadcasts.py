@@ -68,6 +68,12 @@ class LockReleased(Struct, frozen=True):
     successor: Annotated[str, levels.ANY] = ""
 
 
+class JobsVacant(Struct, frozen=True):
+    """The broadcast that no node holds the locks of these jobs, which the master has offered."""
+
+    names: tuple[str, ...]
+
+
 class MemberExcluded(Struct, frozen=True):
     """The broadcast that a member was removed from the cluster, by an operator or the master."""
 
@@ -101,6 +107,7 @@ Broadcast: TypeAlias = (
     | MemberMessage
     | MasterHeartbeat
     | LockReleased
+    | JobsVacant
     | MemberExcluded
     | MemberReplaced
     | StoreUnverified

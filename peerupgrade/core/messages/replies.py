@@ -94,6 +94,28 @@ class Claimed(Struct, frozen=True):
     durable: bool = True
 
 
+class JobsOffered(Struct, frozen=True):
+    """The store has the master's offers. `locked` names the jobs whose locks are held."""
+
+    locked: tuple[str, ...]
+    view: View
+
+
+class JobHeld(Struct, frozen=True):
+    """The store's reply about the lock of a job.
+
+    Attributes:
+        epoch: That of the sender's lock; 0 if it has none.
+        is_offered: Whether the master still wants the sender to run the job.
+        now_ms: The store's clock.
+    """
+
+    epoch: int
+    is_offered: bool
+    now_ms: int
+    view: View
+
+
 class Refused(Struct, frozen=True):
     """The store has refused the request, and `rule` names the reason. Nothing was written."""
 
@@ -318,6 +340,8 @@ Reply: TypeAlias = (
     | Attached
     | Done
     | Claimed
+    | JobsOffered
+    | JobHeld
     | Refused
     | NotMember
     | Unverified

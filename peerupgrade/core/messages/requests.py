@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze
+from peerupgrade.core.model.job_locks import Offers
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
     Health,
@@ -317,6 +318,30 @@ class Claim(Struct, frozen=True):
     epoch_floor: int  # the highest epoch known to a lock server or to the node
 
 
+class OfferJobs(Struct, frozen=True):
+    """Replace the offers of the master with this `token` and `epoch`, unless `number` is late."""
+
+    token: str
+    epoch: int
+    number: int
+    jobs: Offers
+
+
+class HoldJob(Struct, frozen=True):
+    """Take, extend or release the lock of the job `name` for the node `id`.
+
+    Attributes:
+        epoch: That of the lock which the node holds; 0 to take the lock.
+        ttl_ms: How long the lock lasts from now on; 0 to release it.
+    """
+
+    id: str
+    generation: str
+    name: str
+    epoch: int
+    ttl_ms: int
+
+
 class Commit(Struct, frozen=True):
     """Write a master's new cluster record, unless the state has changed since its decision.
 
@@ -440,6 +465,8 @@ ControlRequest: TypeAlias = (
     | TakeSlot
     | ReturnSlot
     | Claim
+    | OfferJobs
+    | HoldJob
     | Commit
     | SaveHook
     | SkipMigration

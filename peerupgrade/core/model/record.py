@@ -31,6 +31,15 @@ from peerupgrade.errors import ConfigError
 EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
 
 
+def epoch_by_clock(at_ms: int) -> int:
+    """Return the lowest epoch that a job may get at this time on the store's clock (R75).
+
+    Epochs grow no faster than the clock, so a database that has seen those of another store accepts
+    this one.
+    """
+    return max(0, at_ms - EPOCHS_BEGIN_MS)  # mutant: R75
+
+
 class Setback(Struct, frozen=True):
     """Why and when the bake time last started over, and how often it has since the last raise."""
 
@@ -282,12 +291,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
 
     @property
     def lifted_epoch(self) -> int:
-        """The number that the epoch of a master with jobs must exceed (R75).
-
-        It is the time of the cluster's creation. Epochs grow no faster than the clock, so a
-        database that has seen those of an earlier cluster accepts that master.
-        """
-        return max(0, self.created_at_ms - EPOCHS_BEGIN_MS)  # mutant: R75
+        """The epoch from which on the store goes by its clock; a master with jobs asks for it."""
+        return epoch_by_clock(self.created_at_ms)
 
     @property
     def may_have_lost_hooks(self) -> bool:

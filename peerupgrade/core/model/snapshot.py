@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.job_locks import JobLock
 from peerupgrade.core.model.member import (
     Crash,
     Member,
@@ -91,6 +92,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     failed_member: Crash | None = None  # the last one to leave because its application failed
     stopped: tuple[StoppedNode, ...] = ()  # oldest first; some may have expired
     served: tuple[ServedRelease, ...] = ()
+    job_locks: Mapping[str, JobLock] = msgspec.field(default_factory=dict)  # some may have expired
     is_change_unnoticed: bool = (
         False  # the store is unverified, and its quarantine has yet to begin
     )

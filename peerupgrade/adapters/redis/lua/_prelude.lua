@@ -97,14 +97,11 @@ local function skip_forgotten_numbers(known)
 end
 
 -- Returns the epoch that `advance` finds after `known`. A master with jobs lifts the epochs to the time of the
--- cluster's creation (R75). The cluster's age then counts from there, or it would never reach them.
+-- cluster's creation. From then on, each one is at least the store's time (R75).
 local function epoch_after(known, advance)
   local lifted = record.created_at_ms - EPOCHS_BEGIN_MS
-  local first = tonumber(known) >= lifted and math.max(0, lifted) or 0
-  if tonumber(record.epoch) < first then -- the store may have lost an earlier lift
-    advance = skip_forgotten_numbers
-  end
-  return first + advance(known - first)
+  local is_lifted = lifted > 0 and tonumber(known) >= lifted
+  return math.max(advance(known), is_lifted and now_ms - EPOCHS_BEGIN_MS or 0)
 end
 
 -- Returns the next epoch or incarnation. An anonymous store may have lost later ones without knowing it.

@@ -1,5 +1,5 @@
 -- lock_extend: extends the lock and stores the epoch (R30). On the store, where it follows _server, it
--- also broadcasts the master's heartbeat. A node whose epoch is 0 is not master yet, and has none.
+-- also broadcasts the master's heartbeat and the vacant jobs. A node whose epoch is 0 is not master yet.
 --
 -- Refuses if the lock has expired or belongs to another node; it is never created again.
 -- KEYS: record, members, lock, epoch. ARGV: token, milliseconds, epoch, channel of the record or ''.
@@ -25,5 +25,6 @@ if ARGV[4] ~= '' and ARGV[3] ~= '0' then
     identity = identity, -- luacheck: ignore 113 (only the store gets here, after _server)
     members = string.format('%d', redis.call('HLEN', KEYS[2])),
   }))
+  announce_vacancies(ARGV[4]) -- luacheck: ignore 113 (likewise, after _job_locks)
 end
 return {1, 0, epoch}
