@@ -24,6 +24,8 @@ from peerupgrade.core.gossip.machine import Gossip, GossipConfig, newer_record_i
 from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
+from peerupgrade.core.mastership.job_holding import JobHolding
+from peerupgrade.core.mastership.job_plan import NO_JOBS
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.mastership.master_jobs import MasterJobs
 from peerupgrade.core.mastership.observers import may_elect_observer
@@ -103,8 +105,8 @@ class NodeCore:
     preparation: NodePreparation = field(init=False)
     node_upgrade: NodeUpgrade = field(init=False)
     judgement: Judgement = field(init=False)
+    jobs: MasterJobs = field(init=False)
     gossip: Gossip | None = None
-    jobs: MasterJobs = field(default_factory=MasterJobs)
     peer_list: PeerList | None = None  # None until the program asks for its peers
     witness: Witness = field(default_factory=Witness)
     _gossiped_state: tuple[object, ...] = ()  # this node's state as it was last given to gossip
@@ -127,6 +129,7 @@ class NodeCore:
             MoveWatch(self.pace.full),
             self.config.observes,
         )
+        self.jobs = MasterJobs(JobHolding(self.config.id, self.lock.ttl_s))
         self.prober = Prober(self.probing, self.membership, self.timers, self.supervision)
         self.preparation = NodePreparation(self.membership)
         self.node_upgrade = NodeUpgrade(self.membership, self.prober, self.preparation)
@@ -158,12 +161,16 @@ class NodeCore:
         if isinstance(event, inputs.StoreReplied) and isinstance(event.reply, Claimed):
             durable = event.reply.durable
         effects += self._reconcile_mastership(now, durable)
-        if self.membership.process.jobs:
+        if (
+            self.membership.process.jobs
+            or self.master.job_plan is not NO_JOBS
+            or self.jobs.offers.epoch
+        ):
             effects += self._reconcile_jobs(now)
         # A preparation must not run beside a step of the node's upgrade (R34).
         if self.node_upgrade.running is None:
             effects += self.preparation.reconcile()
-        if self.jobs.running is None:  # mutant: R72 drain
+        if not self.jobs.running:  # mutant: R72 drain
             effects += self.node_upgrade.reconcile(now)
         if self.checks:
             effects += self.judgement.reconcile(now)
@@ -214,7 +221,9 @@ class NodeCore:
         is_too_low = 0 < self.mastership.epoch <= self.mastership.epoch_floor  # mutant: R75 late
         if self._is_fenced or is_too_low:
             effects += self.mastership.resign(now, self.lock.ttl_s / 3)
-        if (successor := self._handover(now)) is not None and self.jobs.running is None:
+        if (successor := self._handover(now)) is not None and not self.jobs.needs_masters_lock(
+            self.master
+        ):
             effects += self.mastership.make_way(now, successor)
         if self.mastership.holding and self.master.epoch != self.mastership.epoch:
             effects += self.master.begin(now, self.mastership.epoch, self.mastership.token, durable)
@@ -233,24 +242,27 @@ class NodeCore:
             successor = ""
         elif master.successor and not master.hooks.is_running:
             successor = master.successor
+        elif self.jobs.needs_new_term(now, self.membership) and not master.hooks.is_running:
+            successor = self.config.id  # mutant: R90 anew
         else:
             return None
         return successor if self.mastership.may_make_way(now, successor) else None
 
     def _reconcile_jobs(self, now: float) -> list[Effect]:
-        master = self.master if self.master.epoch and self._handover(now) is None else None
-        effects = self.jobs.reconcile(now, self.membership, self.mastership, master)
-        self.mastership.has_running_jobs = self.jobs.running is not None
-        return effects + self.jobs.report(now, self.membership)
+        membership, mastership, master = self.membership, self.mastership, self.master
+        stays = bool(master.epoch) and self._handover(now) is None
+        effects = self.jobs.reconcile(now, membership, mastership, master, stays=stays)
+        mastership.has_running_jobs = self.jobs.needs_masters_lock(master)
+        return effects + self.jobs.report(now, membership) if membership.process.jobs else effects
 
-    def _jobs_ended(
-        self, now: float, event: inputs.MasterJobExited | inputs.MasterJobsEnded
+    def _job_ended(
+        self, now: float, event: inputs.MasterJobExited | inputs.MasterJobEnded
     ) -> list[Effect]:
         if isinstance(event, inputs.MasterJobExited):
             self.jobs.account.exited(now, event)
             return []
-        self.mastership.has_running_jobs = False
-        postponed = self.jobs.ended(now)
+        postponed = self.jobs.ended(now, event.name)
+        self.mastership.has_running_jobs = self.jobs.needs_masters_lock(self.master)
         return [effect for command in postponed for effect in self._command(now, command)]
 
     def _watch_peers(self) -> list[Effect]:
@@ -297,7 +309,7 @@ class NodeCore:
                 | inputs.CallbacksChanged()
                 | inputs.WatchPeers()
                 | inputs.MasterJobExited()
-                | inputs.MasterJobsEnded()
+                | inputs.MasterJobEnded()
                 | inputs.SetAway()
                 | inputs.Resign()
                 | inputs.Stop()
@@ -372,7 +384,7 @@ class NodeCore:
         | inputs.CallbacksChanged
         | inputs.WatchPeers
         | inputs.MasterJobExited
-        | inputs.MasterJobsEnded
+        | inputs.MasterJobEnded
         | inputs.SetAway
         | inputs.Resign
         | inputs.Stop,
@@ -390,8 +402,8 @@ class NodeCore:
                 known = (self.membership.config.installed, self.membership.config.lowest)
                 probes = self.prober.reset() if known != (installed, lowest) else []  # mutant: R33i
                 return probes + self.session.installed_changed(now, event)
-            case inputs.MasterJobExited() | inputs.MasterJobsEnded():
-                return self._jobs_ended(now, event)
+            case inputs.MasterJobExited() | inputs.MasterJobEnded():
+                return self._job_ended(now, event)
             case inputs.WatchPeers():
                 return self._watch_peers()
             case inputs.SetAway(away):
@@ -424,6 +436,12 @@ class NodeCore:
                 return self.converter.replied(now, event.call, event.reply)
             case Requester.GOSSIP:
                 return self.gossip.replied(now, event.reply) if self.gossip is not None else []
+            case Requester.JOB_OFFERS:
+                self.jobs.offers.replied(now, event.call, event.reply)
+                return []
+            case Requester.JOB_LOCKS:
+                self.jobs.holding.replied(now, event.call, event.reply)
+                return []
             case Requester.PEERS:
                 return []  # `handle` shows every input to the list of peers
             case _:
@@ -474,6 +492,8 @@ class NodeCore:
                 return self._receive_heartbeat(now, event.broadcast)
             case broadcasts.LockReleased(successor):
                 return self.mastership.receive_release(now, successor)
+            case broadcasts.JobsVacant(names):
+                return self.jobs.take(now, self.membership, names)
             case broadcasts.MemberExcluded() | broadcasts.MemberReplaced():
                 return self._member_removed(now, event.broadcast)
             case broadcasts.StoreUnverified():

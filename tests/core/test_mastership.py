@@ -218,10 +218,12 @@ def test_a_master_that_hands_over_skips_the_next_lease():
     assert mastership.receive_release(4.1) != []
 
 
-@pytest.mark.parametrize(("epoch", "stays"), [(8, True), (9, False)], ids=["nobody", "another"])
-def test_a_master_that_nobody_took_over_from_stays_for_a_lease(epoch, stays):
+@pytest.mark.parametrize("epoch", [9, 10**11])  # with jobs, each epoch follows the store's clock
+@pytest.mark.parametrize(("heard", "stays"), [(7, True), (8, False)], ids=["nobody", "another"])
+def test_a_master_that_nobody_took_over_from_stays_for_a_lease(epoch, heard, stays):
     mastership = holding(1)
     mastership.make_way(1.0)
+    mastership.receive_heartbeat(1.1, MasterHeartbeat(heard, heard, 1, 1, 3000))
     mastership.contend(4.0)
     mastership.lock_replied(4.01, 0, mastership.round, YES)
     mastership.claim_replied(4.02, Claimed(epoch, View(None, "")))

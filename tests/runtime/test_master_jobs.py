@@ -133,8 +133,8 @@ async def test_a_new_master_begins_no_job_that_it_gives_up_at_once(cluster, capl
     cluster.store.restart()
     await many.operations.resign()
     await cluster.advance(seconds=20)
-    assert "Starting the master job 'y'" in caplog.text
-    assert "Starting the master job 'x'" not in caplog.text
+    starts = [caplog.text.count(f"Starting the master job {name!r}") for name in "xy"]
+    assert starts == [1, 1]
 
 
 @pytest.mark.parametrize(
@@ -210,13 +210,34 @@ async def test_an_operator_sees_the_job_of_a_second_program(cluster):
     await cluster.start("mail", "1.0", with_jobs(set(), "x"), **USUAL)
     node = await cluster.start("shop", "1.0", with_jobs(set(), "y"), **USUAL)
     await cluster.advance(seconds=10)
-    problem = "no node runs the master job 'x'"
     assert await operators_view(node) == (
-        [("x", "stopped", ""), ("y", "running", "shop")],
-        [f"{problem}: it is registered on mail, but the master shop has other jobs"],
-        f"Action needed: {problem}",
+        [("x", "running", "mail"), ("y", "running", "shop")],
+        [],
+        "All is well",
         ['{name="x"} 0.0', '{name="y"} 1.0'],
     )
+
+
+async def test_an_operator_sees_why_a_job_that_may_be_renamed_waits(cluster):
+    await cluster.start("old", "1.0", with_jobs(set(), "x"), **USUAL)
+    node = await cluster.start("new", "2.0", with_jobs(set(), "y"), **USUAL)
+    await cluster.advance(seconds=10)
+    waiting, running = (await node.operations.report()).jobs
+    assert (waiting.state, running.state) == ("waiting", "running")
+    assert "this job under another name" in waiting.note
+
+
+@pytest.mark.parametrize("how", sorted(ENDINGS.keys() - {"resign"}))
+async def test_a_job_of_a_second_program_ends_before_its_next_node_begins_it(cluster, how):
+    await cluster.start("shop", "1.0", with_jobs(set(), "x", "y"), **USUAL)
+    sweeper = Sweeper(ending_s=5)
+    first = await cluster.start("a", "1.0", sweeper, **USUAL)
+    await cluster.advance(seconds=5)
+    await cluster.start("b", "1.0", sweeper, **USUAL)
+    await ENDINGS[how](first)
+    await cluster.advance(seconds=0.5)
+    assert sweeper.log == ["begin a", "end a", "begin b"]
+    assert sweeper.epochs[0] < sweeper.epochs[1]
 
 
 @pytest.mark.parametrize(

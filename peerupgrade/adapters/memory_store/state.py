@@ -523,6 +523,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         stopped=state.stopped,
         served=state.served,
         job_locks=dict(state.job_locks),
+        jobs_side_by_side=state.offered.side_by_side if state.offered else (),
     )
 
 

@@ -581,6 +581,7 @@ def _snapshot(
         stopped=_noted(fields, "_stopped", tuple[StoppedNode, ...]) or (),
         served=_noted(fields, "_served", tuple[ServedRelease, ...]) or (),
         job_locks=_noted(fields, "_job_locks", dict[str, JobLock]) or {},
+        jobs_side_by_side=_noted(fields, "_jobs_side_by_side", tuple[str, ...]) or (),
         bake_due_ms=_number(fields, "_bake_due_ms"),
     )
 

@@ -23,10 +23,10 @@ from peerupgrade.core.data.migrations import (
 from peerupgrade.core.data.progress import format_version, hook_versions
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.hook_names import named_hooks
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.migration_notes import (
-    NAMED,
     Migration,
     MigrationNote,
     NoteState,
@@ -175,4 +175,4 @@ def _takes_its_place(note: MigrationNote, member: Member) -> bool:
 
 def _hides_names(member: Member) -> bool:
     """True if a member has migrations, but does not name them, as with an older peerupgrade."""
-    return _PHASE in member.steps and not any(key.startswith(NAMED) for key in member.steps)
+    return _PHASE in member.steps and all(one.phase != _PHASE for one in named_hooks(member.steps))

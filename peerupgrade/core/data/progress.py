@@ -9,11 +9,10 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.hooks import HookPhase, HookState, Job, command_hook_name
-from peerupgrade.core.model.member import Member, MembershipState
-from peerupgrade.core.model.names import sort_naturally
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord
 from peerupgrade.core.model.schemes import parse_scheme
-from peerupgrade.core.model.snapshot import Snapshot, is_formed, once_for_each
+from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError
 
@@ -127,7 +126,7 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
         if member.steps
         for version in hook_versions(member, job.phase)
     }
-    hooks = _begun_hooks(snapshot)
+    hooks = begun_hooks(snapshot)
     begun = {hook.version for hook in hooks if not hook.finished}
     known = {hook.version for hook in hooks}
     had = {version for phase, version in record.announced_steps if phase == job.phase} - known
@@ -135,7 +134,7 @@ def due_hooks(snapshot: Snapshot) -> frozenset[Version]:
     return frozenset(version for version in there | begun | had if job.covers(job.phase, version))
 
 
-def _begun_hooks(snapshot: Snapshot) -> list[HookState]:
+def begun_hooks(snapshot: Snapshot) -> list[HookState]:
     """Return the stored progress of the hooks that belong to the current phase of the upgrade."""
     record = snapshot.record
     if record is None or (job := record.job) is None:
@@ -179,19 +178,6 @@ def with_announced_hooks(record: FormedRecord, snapshot: Snapshot) -> FormedReco
     return replace(record, announced_steps=tuple(sorted({*record.announced_steps, *hooks})))
 
 
-def members_with_hooks(snapshot: Snapshot, wanted: frozenset[Version]) -> list[str]:
-    """Return the serving members that can run the due hooks of all the `wanted` versions."""
-    job = snapshot.record.job if is_formed(snapshot) else None
-    if job is None:
-        return []
-    return [
-        name
-        for name in sort_naturally(snapshot.members)
-        if (member := snapshot.members[name]).membership is MembershipState.SERVING
-        and (has_command(member, job.phase) or wanted <= hook_versions(member, job.phase))
-    ]
-
-
 def hook_versions(member: Member, phase: str) -> frozenset[Version]:
     """Return the versions for which a member has hooks in this phase."""
     if has_command(member, phase):  # a member that is away reports a new version, but no hooks
@@ -220,7 +206,7 @@ def has_both_kinds(snapshot: Snapshot, job: Job) -> bool:
 
 def hook_progress(snapshot: Snapshot, now_ms: int) -> list[HookProgress]:
     """Return the progress of every due hook that has begun, at the store's time `now_ms`."""
-    due = _begun_hooks(snapshot)
+    due = begun_hooks(snapshot)
     return [
         HookProgress(hook, _remaining_s(hook, now_ms))
         for hook in sorted(due, key=lambda hook: (hook.version, hook.started_at_ms, hook.name))

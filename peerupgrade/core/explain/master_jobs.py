@@ -7,6 +7,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.mastership.job_plan import JobPlan, plan_jobs
 from peerupgrade.core.mastership.successor import outranks
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import JobRun, JobState, Member, MembershipState
@@ -64,33 +65,37 @@ def job_statuses(snapshot: Snapshot, liveness: Liveness, *, is_live: bool) -> li
     master = snapshot.members.get(snapshot.record.master) if snapshot.record else None
     if master is not None and not _may_live(master, liveness):
         master = None
-    return [_status(name, master, holders[name], liveness) for name in sorted(holders)]
+    return [_status(snapshot, name, master, holders[name], liveness) for name in sorted(holders)]
 
 
 def _status(
-    name: str, master: Member | None, holders: list[Member], liveness: Liveness
+    snapshot: Snapshot, name: str, master: Member | None, holders: list[Member], liveness: Liveness
 ) -> JobStatus:
     if master is not None and name in runnable_jobs(master) and master.process.runs is None:
         note = f"the master {master.id} has it, but an older peerupgrade that does not report jobs"
         return JobStatus(name, Absence.UNKNOWN, note=note)
-    run = _run_on(master, name) if master is not None else None
-    if master is None or run is None or run.until_ms:
+    lock = snapshot.job_locks.get(name)
+    is_locked = lock is not None and snapshot.now_ms < lock.until_ms
+    runner = snapshot.members.get(lock.node) if lock is not None and is_locked else master
+    run = _run_on(runner, name) if runner is not None else None
+    if runner is None or run is None or run.until_ms:
+        plan = plan_jobs(snapshot, snapshot.now_ms, liveness)
         living = [member for member in holders if _may_live(member, liveness)]
-        state, note, remedy = _absence(name, master, holders, living)
+        state, note, remedy = _absence(name, master, holders, living, plan)
         return JobStatus(name, state, note=note, remedy=remedy)
     remedy = ""
     if run.state is JobState.FAILING:
-        remedy = f"remove the cause, which the log of {master.id} shows"
-        if others := [one.id for one in holders if one is not master and _run_on(one, name)]:
+        remedy = f"remove the cause, which the log of {runner.id} shows"
+        if others := [one.id for one in holders if one is not runner and _run_on(one, name)]:
             remedy += (
                 f"; the job has failed on {names_in_prose(others)} before, and is tried there again"
-                f" later, or at once if you restart {master.id}"
+                f" later, or at once if you restart {runner.id}"
             )
-    return JobStatus(name, run.state, master.id, run.since_ms, run.error, remedy)
+    return JobStatus(name, run.state, runner.id, run.since_ms, run.error, remedy)
 
 
 def _absence(
-    name: str, master: Member | None, holders: list[Member], living: list[Member]
+    name: str, master: Member | None, holders: list[Member], living: list[Member], plan: JobPlan
 ) -> tuple[Absence, str, str]:
     """Return the state, the reason and the remedy of a job that no node has begun."""
     able = [member for member in living if runnable_jobs(member)]
@@ -101,16 +106,27 @@ def _absence(
     if not able:
         note = f"only {names} can run it, and no such node is in service"
         return Absence.STOPPED, note, "bring back a node that has the job, or start a new one"
-    lacks_it = master is not None and name not in master.process.jobs
-    if master is not None and lacks_it and not any(outranks(one, master) for one in able):
-        note = f"it is registered on {names}, but the master {master.id} has other jobs"
-        remedy = "register all jobs in one program, or give each program a cluster of its own"
-        if all(one.installed < master.installed for one in able):
-            return Absence.WAITING, note, f"finish the upgrade if that removes the job, or {remedy}"
-        return Absence.STOPPED, note, remedy
+    if master is not None and name not in runnable_jobs(master):
+        if name in plan.held_back:
+            note = (
+                f"it is registered on {names}, but nodes with another release have other jobs, of"
+                " which one may be this job under another name"
+            )
+            return Absence.WAITING, note, "finish the upgrade, so that all nodes have one release"
+        has_older_master = not master.takes_job_locks
+        if (name in plan.reserved or has_older_master) and _keeps_role(master, able):
+            note = (
+                f"it is registered on {names}, but the master {master.id} has other jobs, and an"
+                " older peerupgrade runs jobs only on the master"
+            )
+            return Absence.STOPPED, note, "upgrade peerupgrade on all nodes that have jobs"
     note = "it waits for an election, a cancelled job, a hook, or a store that has restarted"
     remedy = "wait a few seconds; if it lasts, read the master's log, and run: peerupgrade doctor"
     return Absence.WAITING, note, remedy
+
+
+def _keeps_role(master: Member, able: list[Member]) -> bool:
+    return not any(outranks(member, master) for member in able)
 
 
 def _run_on(member: Member, name: str) -> JobRun | None:

@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from peerupgrade.core.data.hook_runners import members_with_hooks, runnable_part
 from peerupgrade.core.data.migrations import awaited_notes, job_for, runners
-from peerupgrade.core.data.progress import due_hooks, members_with_hooks
+from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.messages.effects import Effect, RunHooks, StopHooks
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.migration_notes import Migration, named_migrations
@@ -31,6 +32,7 @@ class DueHooks:
     needs_other_master: bool = False  # only other members have the hooks that are due
     finished: Job | None = None
     _running: Job | None = None
+    _part: Job | None = None  # what it has last taken on of the upgrade's hooks
 
     @property
     def is_running(self) -> bool:
@@ -82,6 +84,9 @@ class DueHooks:
             return False
         if not job.only:
             return job == _upgrade_job(record)
+        whole = _upgrade_job(record)
+        if whole is not None and whole.covers(job.phase, job.upto) and job == self._part:
+            return True
         awaited = {note.migration for note in awaited_notes(snapshot)}
         return any(Migration(job.upto, name) in awaited for name in job.only)
 
@@ -99,11 +104,10 @@ class DueHooks:
         if job is not None and wanted and job != self.finished:
             if job.phase is HookPhase.BEFORE and are_hooks_blocked(snapshot, now_ms):
                 return None
-            has_command = job.phase.command in self.available
-            if has_command or wanted <= self.available.get(job.phase, frozenset()):
-                return job
-            # A member that can run the whole job keeps the order of its migrations best.
-            able = set(members_with_hooks(snapshot, wanted))
+            if part := runnable_part(snapshot, job, self.available):
+                self._part = part
+                return part
+            able = set(members_with_hooks(snapshot))
             if able and (not own or able & runners(snapshot, own[0].migration)):
                 self.needs_other_master = True
                 return None

@@ -126,7 +126,7 @@ class Mastership:
     quorum_lost_since_s: float | None = None
     master_seen_s: float | None = None  # time of the last heartbeat of a master
     _yields_until_s: float = 0.0
-    _made_way_epoch: int = 0  # the last mastership that `make_way` has ended
+    _made_way_epoch: int = 0  # the term that `make_way` has ended, until another master is heard
     _stays_until_s: float = 0.0
     _names_none_until_s: float = 0.0
     has_running_jobs: bool = False  # whether master jobs rely on the lock
@@ -177,6 +177,8 @@ class Mastership:
         self.master_seen_s = now
         if not self.holding:
             self.quorum_lost_since_s = None  # the master has a quorum
+        if heartbeat.epoch > self._made_way_epoch:
+            self._made_way_epoch = 0
         if self.phase is ElectionPhase.WAITING and self.eligible:
             return [self._contend_after(now, heartbeat.ttl_ms / 1000)]
         return []
@@ -224,7 +226,7 @@ class Mastership:
             return self.resign(now, self.ttl_s / 3)
         self.phase = ElectionPhase.HOLDING
         self.epoch = self.epoch_known = reply.epoch
-        if self._made_way_epoch and self.epoch == self._made_way_epoch + 1:
+        if self._made_way_epoch:  # mutant: R75 stays
             self._stays_until_s = now + self.ttl_s
         # The first heartbeat goes out at once, unless the claim was so slow that extensions began.
         effects = self.extend(now) if self._round == self.claim_round else []

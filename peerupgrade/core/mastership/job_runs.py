@@ -2,8 +2,8 @@
 
 Theory of operation: a job is failing after three failures in a row. A run ends that row if it lasts
 clearly longer than the failed ones did, because a job may need a minute to fail on a timeout. When
-the node stops running its jobs, only the failing ones stay in the account. Later masters so learn
-where a job was tried already; see `successor`.
+the node stops running a job, that job stays in the account only if it is failing. Masters so learn
+where a job was tried already; see `successor` and `job_offers`.
 """
 
 from __future__ import annotations
@@ -15,11 +15,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.messages.inputs import MasterJobExited
-from peerupgrade.core.model.member import JobRun, JobState
+from peerupgrade.core.model.member import JobRun, JobState, Member
+
+ROUND_MS = 300_000  # until a job that fails everywhere is tried on the other nodes again
 
 _FAILURES = 3
 _STEADY_S, _STEADY_S_MAX = 30.0, 300.0
 _ERROR_CHARS_MAX = 300
+
+
+def failing_runs(member: Member) -> list[JobRun]:
+    """Return the jobs that are failing on a member, or were when it last ran them."""
+    return [run for run in member.process.runs or () if run.state is JobState.FAILING]
+
+
+def has_failing_runs(member: Member) -> bool:
+    """True if a job is failing on a member, or was when it last ran it."""
+    return bool(failing_runs(member))
 
 
 class _Failures(Struct, frozen=True):
@@ -43,12 +55,10 @@ class JobRuns:
     _failures: Mapping[str, _Failures] = field(default_factory=dict)
     _zero_ms: float = 0.0  # the store's clock when the node's clock showed 0
 
-    def began(self, now: float, now_ms: int, names: tuple[str, ...]) -> None:
-        """Note that jobs run, unless they do already. `now_ms` is the store's clock."""
-        self._zero_ms = now_ms - now * 1000
-        for name in names:
-            if name not in self.runs or self.runs[name].until_ms:
-                self._note(name, JobState.RUNNING, now)
+    def began(self, now: float, zero_ms: float, name: str) -> None:
+        """Note that a job runs. `zero_ms` is the store's clock when the node's clock showed 0."""
+        self._zero_ms = zero_ms
+        self._note(name, JobState.RUNNING, now)
 
     def exited(self, now: float, event: MasterJobExited) -> None:
         """Note that a job has returned or failed without being cancelled."""
@@ -74,15 +84,17 @@ class JobRuns:
                 self._forget_failures(name)
                 self._note(name, JobState.RUNNING, row.again_s)
 
-    def cancelled(self) -> None:
-        """Keep only the failing jobs, so that one which refuses to end does not hide the others."""
-        self.runs = {name: run for name, run in self.runs.items() if run.state is JobState.FAILING}
-        self._failures = {}
+    def cancelled(self, name: str) -> None:
+        """Forget a job unless it is failing, so that it is not shown as running while it ends."""
+        self._forget_failures(name)
+        if name in self.runs and self.runs[name].state is not JobState.FAILING:
+            self.runs = {other: run for other, run in self.runs.items() if other != name}
 
-    def ended(self, now: float) -> None:
-        """Note that this node has stopped running its jobs."""
-        self.cancelled()
-        self.runs = {name: replace(run, until_ms=self._ms(now)) for name, run in self.runs.items()}
+    def ended(self, now: float, name: str) -> None:
+        """Note that this node has stopped running a job."""
+        self.cancelled(name)
+        if name in self.runs:
+            self.runs = {**self.runs, name: replace(self.runs[name], until_ms=self._ms(now))}
 
     def _forget_failures(self, name: str) -> _Failures | None:
         self._failures = dict(self._failures)  # a copy of the node shares the old mapping

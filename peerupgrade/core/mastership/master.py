@@ -19,14 +19,16 @@ from msgspec.structs import replace
 
 from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.data.completion import POLL_S, ConversionWatch, is_data_pending
+from peerupgrade.core.data.hook_runners import members_with_hooks
 from peerupgrade.core.data.moving import MoveWatch
-from peerupgrade.core.data.progress import due_hooks, members_with_hooks
+from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict, judge
 from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.attendance import Attendance
 from peerupgrade.core.mastership.commit_sentences import commit_sentence
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.mastership.due_hooks import DueHooks
+from peerupgrade.core.mastership.job_plan import NO_JOBS, JobPlan, plan_jobs
 from peerupgrade.core.mastership.lease_exclusion import next_exclusion, with_renewed_lease
 from peerupgrade.core.mastership.master_states import (
     Event,
@@ -127,6 +129,7 @@ class Master:
     epoch: int = 0  # the number of this term, or 0 in the state OFF
     must_hand_over: bool = False  # a rollout is about to take this node down
     successor: str = ""  # a member that would run more of the master jobs
+    job_plan: JobPlan = NO_JOBS
     known: StoreCopy = field(default_factory=StoreCopy)
     pauses: Pauses = field(default_factory=Pauses)
     attendance: Attendance = field(default_factory=Attendance)
@@ -178,7 +181,7 @@ class Master:
         """Stop working as master: interrupt running migrations, and stop watching the members."""
         self._advance(Event.RESIGNED)
         epoch, self.epoch = self.epoch, 0
-        self.known.snapshot, self._pending = None, None
+        self.known.snapshot, self._pending, self.job_plan = None, None, NO_JOBS
         return [
             *self.hooks.stop(),
             WatchMembers(False),
@@ -264,8 +267,9 @@ class Master:
         """Continue the upgrade after hooks have succeeded, unless their run is outdated."""
         if epoch != self.epoch or not self.hooks.succeed(job):
             return []
-        # Progress is not broadcast, and the notes about migrations follow from it.
-        return self.read_again(now) if job.phase is HookPhase.MIGRATION else self.decide(now)
+        # Progress is not broadcast, and the next hooks and the migrations' notes follow from it.
+        must_read = job.phase is HookPhase.MIGRATION or bool(job.only)
+        return self.read_again(now) if must_read else self.decide(now)
 
     def hooks_failed(self, now: float, job: Job, epoch: int, error: str) -> list[Effect]:
         """Run hooks again after a pause, unless their failed run is outdated."""
@@ -442,7 +446,7 @@ class Master:
         own = snapshot.members.get(snapshot.record.master)
         if own is None or not runnable_jobs(own):  # mutant: R72 first
             return True  # another member may be the first to report that it could run the jobs
-        able = members_with_hooks(snapshot, hooks) if (hooks := due_hooks(snapshot)) else ()
+        able = members_with_hooks(snapshot) if due_hooks(snapshot) else ()
         liveness = judge(snapshot, self.witness.evidence(now, now_ms), self.attendance.called_ms)
         return (
             (bool(able) and snapshot.record.master not in able)
@@ -456,6 +460,7 @@ class Master:
         if not attendance.is_calling:
             self.must_hand_over = should_hand_over(snapshot, now_ms, liveness)
             self.successor = successor_for_jobs(snapshot, now_ms, liveness)  # mutant: R72 successor
+            self.job_plan = plan_jobs(snapshot, now_ms, liveness, self.job_plan.side_by_side)
             slot = slot_request(snapshot, now_ms, self._own_slots, liveness)
             if slot is not None and now >= self.pauses.slots_until_s:
                 # mutant: R56

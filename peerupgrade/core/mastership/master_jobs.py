@@ -1,29 +1,37 @@
-"""Decides when the program's master jobs run: coroutines that work on the master only (R72).
+"""Decides when the program's master jobs run: coroutines that work on one node at a time (R72).
 
-Theory of operation: the jobs must have ended before another node can begin them. A master that
-gives up its role by choice therefore cancels them first, and keeps extending its lock until they
-have ended. It waits in the same way before it is drained or set away. A master that cannot extend
-its lock cancels them shortly before the lock expires, and does not release it while they run.
+Theory of operation: the master runs the jobs that it has under its own lock. It offers the others
+(`job_offers`), and each of those runs under a job lock on some node that has it (`job_holding`).
 
-A store that has restarted may have lost the lock of a master that does not know it yet. The jobs
-therefore wait for the quarantine, but not for the verification, which a dead member can hold up.
+Under either lock, a job must have ended before another node can begin it. A node that gives a job
+up by choice therefore cancels it first, and keeps extending the lock until the job has ended. It
+waits in the same way before it is drained or set away. A node that cannot extend the lock cancels
+the job shortly before the lock expires, and does not release it while the job runs.
 
-None of that helps in a process that is frozen, so the jobs get the epoch as a fencing token.
+A store that has restarted may have lost a lock whose holder does not know it yet. The jobs and the
+offers therefore wait for the quarantine, but not for the verification, which a dead member can hold
+up.
+
+None of that helps in a process that is frozen, so each job gets an epoch as a fencing token.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from math import inf
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.core.mastership.election import Mastership
+from peerupgrade.core.mastership.job_holding import JobHolding
+from peerupgrade.core.mastership.job_offers import JobOffers
 from peerupgrade.core.mastership.job_runs import JobRuns
 from peerupgrade.core.mastership.master import Master
 from peerupgrade.core.membership.following import Follower
 from peerupgrade.core.membership.knowledge import Membership
-from peerupgrade.core.messages.effects import Effect, RunMasterJobs, StopMasterJobs, Timer
+from peerupgrade.core.messages.effects import Effect, RunMasterJob, StopMasterJob, Timer
 from peerupgrade.core.messages.inputs import Input, Resign, SetAway
 from peerupgrade.core.model.rollout import TurnState
 
@@ -32,13 +40,27 @@ from peerupgrade.core.model.rollout import TurnState
 _ENDING_SHARE = 1 / 6
 
 
+class _Permit(Struct, frozen=True):
+    """The right to run a job with an epoch. `zero_ms` is the store's clock at the node's time 0."""
+
+    epoch: int
+    until_s: float
+    zero_ms: float
+
+
 @dataclass(slots=True)
 class MasterJobs:
-    """Starts and cancels a node's master jobs. `running` is their order until all have ended."""
+    """Starts and cancels a node's master jobs.
 
-    running: RunMasterJobs | None = None
+    Attributes:
+        running: The epoch of each job that has begun, until it has ended after its cancellation.
+    """
+
+    holding: JobHolding
+    offers: JobOffers = field(default_factory=JobOffers)
     account: JobRuns = field(default_factory=JobRuns)
-    _is_cancelled: bool = False
+    running: Mapping[str, int] = field(default_factory=dict)
+    _cancelled: frozenset[str] = frozenset()
     _operates: bool = False
     _hesitates_until_s: float = inf
     _postponed: tuple[Resign | SetAway, ...] = ()
@@ -46,45 +68,74 @@ class MasterJobs:
 
     def postpone(self, event: Input) -> bool:
         """Keep a command for `ended` and return True, if it must wait for the jobs."""
-        if self.running is None or not isinstance(event, Resign | SetAway):  # mutant: R72 command
+        if not self.running or not isinstance(event, Resign | SetAway):  # mutant: R72 command
             return False
         if self._postponed or event != SetAway(away=False):
             self._postponed += (event,)
         return bool(self._postponed)
 
-    def ended(self, now: float) -> tuple[Resign | SetAway, ...]:
-        """Note that the jobs have ended, and return the commands that have waited for that."""
+    def ended(self, now: float, name: str) -> tuple[Resign | SetAway, ...]:
+        """Note that a job has ended. After the last one, return the commands that have waited."""
+        self.running = {other: epoch for other, epoch in self.running.items() if other != name}
+        self._cancelled -= {name}
+        self.account.ended(now, name)
+        if self.running:
+            return ()
         postponed, self._postponed = self._postponed, ()
-        self.running, self._is_cancelled = None, False
-        self.account.ended(now)
         return postponed
 
+    def take(self, now: float, membership: Membership, vacant: tuple[str, ...]) -> list[Effect]:
+        """Ask for the locks of the vacant jobs that this node could run."""
+        record = membership.view.record if membership.view is not None else None
+        if record is None:
+            return []
+        own = self._runnable(now, membership)
+        return self.holding.take(now, record, (name for name in vacant if name in own))
+
+    def needs_masters_lock(self, master: Master) -> bool:
+        """True while the next master could begin a job that has not ended."""
+        if self.offers.elsewhere & master.job_plan.reserved:  # mutant: R90 handover
+            return True
+        return any(name not in self.holding.locks for name in self.running)
+
+    def needs_new_term(self, now: float, membership: Membership) -> bool:
+        """True if this master could run a job that it has offered; see `job_offers`."""
+        offered = self.offers.offered
+        return bool(offered) and not offered.isdisjoint(self._runnable(now, membership))
+
     def reconcile(
-        self, now: float, membership: Membership, mastership: Mastership, master: Master | None
+        self,
+        now: float,
+        membership: Membership,
+        mastership: Mastership,
+        master: Master,
+        *,
+        stays: bool,
     ) -> list[Effect]:
-        """Start or cancel the jobs. `master` is None unless this node is to stay the master."""
-        begins_s = _may_begin_at_s(master, mastership)
-        until_s = _must_end_at_s(membership, mastership)
-        if master is None or self._postponed or now >= until_s or not _gets_work(membership):
-            self._hesitates_until_s = inf
-            return self._cancel()
-        if now >= begins_s and self.running is None and _is_leaving(now, master, mastership):
-            # The wait is short, because the master may be kept from handing over.
-            self._hesitates_until_s = min(self._hesitates_until_s, now + mastership.ttl_s / 3)
-            begins_s = self._hesitates_until_s  # mutant: R72 at once
-        effects: list[Effect] = []
-        wakes_s = min(begins_s, until_s) if now < begins_s else until_s
-        if wakes_s != self._wakes_s:
+        """Start, cancel and offer jobs. `stays` says whether this node is to stay the master."""
+        own = self._runnable(now, membership)
+        safe_s = _may_begin_at_s(master, mastership) if stays else inf
+        term = master.epoch if master.snapshot is not None else 0
+        if term != self.offers.epoch:
+            self.offers = self.offers.begin(term, master.snapshot)
+        offers, kept = list[Effect](), {*own, *self.running}
+        if term:
+            offers = self.offers.reconcile(
+                now, mastership.token, master.job_plan, kept, may_add=now >= safe_s
+            )
+        begins_s = self._hesitate(now, mastership, master, safe_s if own else inf)
+        permits = self._permits_by_job_locks(membership, own)
+        if now >= begins_s:
+            permits |= self._permits_as_master(now, mastership, master, own)
+        permits = {name: permit for name, permit in permits.items() if now < permit.until_s}
+        effects = self._run_only(now, permits) + self.holding.maintain(now, self.running)
+        wakes = [safe_s, begins_s, self.offers.asks_s, self.holding.next_extension_s]
+        wakes += [min(one.until_s, _lease_ends_s(membership)) for one in permits.values()]
+        wakes_s = min((at_s for at_s in wakes if at_s > now), default=inf)
+        if wakes_s not in (self._wakes_s, inf):
             self._wakes_s = wakes_s
             effects.append(membership.timers.set(Timer.MASTER_JOBS, wakes_s))
-        if now < begins_s:
-            return effects + self._cancel()
-        wanted = RunMasterJobs(mastership.epoch, membership.process.jobs)
-        if wanted != self.running and not self._is_cancelled:
-            self.running = wanted
-            self.account.began(now, master.known.now_ms(now), wanted.names)
-            effects.append(wanted)
-        return effects
+        return offers + effects
 
     def report(self, now: float, membership: Membership) -> list[Effect]:
         """Tell the store how the jobs fare, and whether this node could run them."""
@@ -101,21 +152,67 @@ class MasterJobs:
         membership.registration.renew |= not membership.view.verified  # mutant: R78 unverified
         return Follower(membership).request_next(now)
 
-    def _cancel(self) -> list[Effect]:
-        if self.running is None or self._is_cancelled:
-            return []
-        self._is_cancelled = True
-        self.account.cancelled()
-        return [StopMasterJobs()]
-
     def timer_fired(self) -> None:
         """Let `reconcile` set the timer again, in case it has fired a little early."""
         self._wakes_s = inf
 
+    def _runnable(self, now: float, membership: Membership) -> tuple[str, ...]:
+        """Return the jobs that this node would run if it had their locks."""
+        if self._postponed or now >= _lease_ends_s(membership) or not _gets_work(membership):
+            return ()
+        return membership.process.jobs
 
-def _may_begin_at_s(master: Master | None, mastership: Mastership) -> float:
-    """Return from when on no earlier master can run the jobs."""
-    if master is None or master.snapshot is None:
+    def _hesitate(self, now: float, mastership: Mastership, master: Master, safe_s: float) -> float:
+        """Return when the master begins its jobs, which is later if it is about to hand over."""
+        if safe_s == inf:
+            self._hesitates_until_s = inf
+        elif now >= safe_s and not self.running and _is_leaving(now, master, mastership):
+            # The wait is short, because the master may be kept from handing over.
+            self._hesitates_until_s = min(self._hesitates_until_s, now + mastership.ttl_s / 3)
+            return self._hesitates_until_s  # mutant: R72 at once
+        return safe_s
+
+    def _permits_as_master(
+        self, now: float, mastership: Mastership, master: Master, own: tuple[str, ...]
+    ) -> dict[str, _Permit]:
+        until_s = _ends_s(mastership.deadline_s, mastership.ttl_s)
+        permit = _Permit(mastership.epoch, until_s, master.known.now_ms(now) - now * 1000)
+        others = self.offers.elsewhere | self.offers.offered
+        return {name: permit for name in own if name not in others}
+
+    def _permits_by_job_locks(
+        self, membership: Membership, own: tuple[str, ...]
+    ) -> dict[str, _Permit]:
+        record = membership.view.record if membership.view is not None else None
+        newest = max(1, record.epoch if record is not None else 0)  # offers end with their term
+        return {
+            name: _Permit(
+                lock.extension.epoch, _ends_s(lock.deadline_s, self.holding.ttl_s), lock.zero_ms
+            )
+            for name, lock in self.holding.locks.items()
+            if name in own and lock.term >= newest
+        }
+
+    def _run_only(self, now: float, permits: Mapping[str, _Permit]) -> list[Effect]:
+        """Cancel the jobs that lack a permit for their epoch, and begin the permitted ones."""
+        effects: list[Effect] = []
+        for name, epoch in self.running.items():
+            is_permitted = name in permits and permits[name].epoch == epoch
+            if not is_permitted and name not in self._cancelled:
+                self._cancelled |= {name}
+                self.account.cancelled(name)
+                effects.append(StopMasterJob(name))
+        for name, permit in permits.items():
+            if name not in self.running:
+                self.running = {**self.running, name: permit.epoch}
+                self.account.began(now, permit.zero_ms, name)
+                effects.append(RunMasterJob(name, permit.epoch))
+        return effects
+
+
+def _may_begin_at_s(master: Master, mastership: Mastership) -> float:
+    """Return from when on no node can run a job under a lock that the store has lost."""
+    if master.snapshot is None:
         return inf
     if master.snapshot.verified:
         return 0.0
@@ -126,12 +223,14 @@ def _is_leaving(now: float, master: Master, mastership: Mastership) -> bool:
     return mastership.may_make_way(now) and master.may_hand_over_soon(now)
 
 
-def _must_end_at_s(membership: Membership, mastership: Mastership) -> float:
-    """Return when to cancel the jobs, unless the lock and the lease are extended by then."""
+def _ends_s(deadline_s: float, duration_s: float) -> float:
+    """Return when to cancel a job, unless the lock or the lease with this deadline is extended."""
+    return deadline_s - duration_s * _ENDING_SHARE  # mutant: R72 early
+
+
+def _lease_ends_s(membership: Membership) -> float:
     lease = membership.lease
-    by_lock_s = mastership.deadline_s - mastership.ttl_s * _ENDING_SHARE  # mutant: R72 early
-    by_lease_s = lease.deadline_s - lease.duration_s * _ENDING_SHARE if lease.duration_s else inf
-    return min(by_lock_s, by_lease_s)
+    return _ends_s(lease.deadline_s, lease.duration_s) if lease.duration_s else inf
 
 
 def _gets_work(membership: Membership) -> bool:

@@ -1,13 +1,14 @@
 """Finds the member that should be master, because it would run more of the master jobs.
 
-Theory of operation: members are ranked by the number of their jobs, and then by their release. The
-role moves to a higher rank, so two nodes with different jobs do not pass it back and forth.
+Theory of operation: a job runs whichever node is master (see `job_offers`). Even so, the role moves
+to the member with the most jobs, and then with the newest release. The jobs of a single program may
+rely on their node being the master. And older releases of peerupgrade run jobs only as master, and
+pass the role on in this very order, so that any other one would send it back and forth.
 
-It also moves away from a master whose job is failing (R78), but only to a member with the same
-jobs, so that no other job stops for it. That member must not have failed in the same round, which
-is a chain of failures on one node after the other. So the role visits each node once, and then
-stays. The cause may end on every node but the last, so that one begins another round after five
-minutes. That wait doubles each time.
+The role also moves away from a master whose job is failing (R78), but only to a member with the
+same jobs. That member must not have failed in the same round, which is a chain of failures on one
+node after the other. So the role visits each node once, and then stays. The cause may end on every
+node but the last, so that one begins another round after five minutes. That wait doubles each time.
 
 An upgrade comes first: the role does not move to a member that would have to give it up for a hook
 or a rollout.
@@ -17,27 +18,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from collections.abc import Set as AbstractSet
-from typing import TypeAlias
 
+from peerupgrade.core.data.hook_runners import members_with_hooks
 from peerupgrade.core.data.migrations import awaited_notes, runners
-from peerupgrade.core.data.progress import due_hooks, members_with_hooks
+from peerupgrade.core.data.progress import due_hooks
 from peerupgrade.core.liveness.verdicts import Liveness
+from peerupgrade.core.mastership.job_plan import JobSet, job_set_of
+from peerupgrade.core.mastership.job_runs import ROUND_MS, failing_runs, has_failing_runs
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import JobRun, JobState, Member
-from peerupgrade.core.model.service import runnable_jobs
+from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
-from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.order import next_members
 
-_Offer: TypeAlias = tuple[int, Version, tuple[str, ...]]  # a rank, followed by the jobs
-
 _GAP_MS = 30_000  # a job that has not failed for this long ends a round
-_ROUND_MS, _ROUND_MS_MAX = 300_000, 3_600_000
+_ROUND_MS_MAX = 3_600_000
 
 
 def successor_for_jobs(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> str:
     """Return the member to which the master should hand its role; "" if it should keep it."""
-    if not is_formed(snapshot) or not groups.grouped(snapshot, _offer):
+    if not is_formed(snapshot) or not groups.grouped(snapshot, job_set_of):
         return ""
     better = list(_better_members(snapshot, snapshot.members.get(snapshot.record.master), now_ms))
     if not better:
@@ -45,8 +44,8 @@ def successor_for_jobs(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> s
     going_down = {member.id for member in next_members(snapshot, now_ms, liveness)}
     if snapshot.record.rollout is not None:
         going_down |= {turn.node for turn in snapshot.record.rollout.turns}
-    hooks = due_hooks(snapshot)
-    able = set(members_with_hooks(snapshot, hooks)) if hooks and snapshot.verified else set()
+    has_hooks = snapshot.verified and bool(due_hooks(snapshot))
+    able = set(members_with_hooks(snapshot)) if has_hooks else set()
     if snapshot.verified and (awaited := awaited_notes(snapshot)):
         able = set(runners(snapshot, awaited[0].migration))
     for names in better:
@@ -58,65 +57,51 @@ def successor_for_jobs(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> s
 
 def outranks(member: Member, master: Member) -> bool:
     """True if a master should hand its role to a member for the sake of that member's jobs."""
-    offer = _offer(member)
-    return offer is not None and _is_above(offer, _offer(master))
+    jobs = job_set_of(member)
+    return jobs is not None and _is_above(jobs, job_set_of(master))
 
 
-def _is_above(offer: _Offer, own: _Offer | None) -> bool:
-    return own is None or (offer > own and offer[2] != own[2])
+def _is_above(other: JobSet, own: JobSet | None) -> bool:
+    return own is None or (other > own and other.names != own.names)
 
 
 def _better_members(
     snapshot: Snapshot, master: Member | None, now_ms: int
 ) -> Iterator[AbstractSet[str]]:
     """Yield the groups of members that would be a better master, the best group first."""
-    offers = groups.grouped(snapshot, _offer)
-    own = _offer(master) if master is not None else None
+    sets = groups.grouped(snapshot, job_set_of)
+    own = job_set_of(master) if master is not None else None
 
-    def above(rank: _Offer | None) -> list[_Offer]:
-        return [offer for offer in offers if _is_above(offer, rank)]
+    def above(rank: JobSet | None) -> list[JobSet]:
+        return [jobs for jobs in sets if _is_above(jobs, rank)]
 
-    yield from (offers[offer] for offer in sorted(above(own), reverse=True))
-    failing = [run for run in _failures(master) if not run.until_ms] if master else []
+    yield from (sets[jobs] for jobs in sorted(above(own), reverse=True))
+    failing = [run for run in failing_runs(master) if not run.until_ms] if master else []
     if master is None or own is None or not failing:  # mutant: R78
         return
     tried = _tried(snapshot, min(run.since_ms for run in failing), now_ms)
     untried = groups.names_where(snapshot, _reports_runs) - tried - {master.id}
-    for offer in sorted(offers, reverse=True):
+    for jobs in sorted(sets, reverse=True):
         # Such a member has the same jobs, and would not pass the role on to another program.
-        if above(offer) == above(own):  # mutant: R78 other
-            yield offers[offer] & untried
+        if above(jobs) == above(own):  # mutant: R78 other
+            yield sets[jobs] & untried
 
 
 def _tried(snapshot: Snapshot, since_ms: int, now_ms: int) -> set[str]:
     """Return who else has failed in the round that has reached the master at `since_ms`."""
-    members = groups.members_where(snapshot, _has_failed)
-    runs = [(run.until_ms, run.since_ms, one.id) for one in members for run in _failures(one)]
-    began_ms, wait_ms, tried = since_ms, _ROUND_MS, set()
+    members = groups.members_where(snapshot, has_failing_runs)
+    runs = [(run.until_ms, run.since_ms, one.id) for one in members for run in failing_runs(one)]
+    began_ms, wait_ms, tried = since_ms, ROUND_MS, set()
     for until_ms, first_ms, name in sorted(runs, reverse=True):
         if until_ms + _GAP_MS > began_ms:  # mutant: R78 earlier
             tried.add(name)
-            if until_ms - first_ms < _ROUND_MS:  # mutant: R78 round
+            if until_ms - first_ms < ROUND_MS:  # mutant: R78 round
                 began_ms = min(began_ms, first_ms)  # mutant: R78 circle
             else:  # that member has ended the previous round
                 wait_ms = min(2 * (until_ms - first_ms), _ROUND_MS_MAX)  # mutant: R78 doubles
     return tried if now_ms < since_ms + wait_ms else set()  # mutant: R78 stuck
 
 
-def _failures(member: Member) -> list[JobRun]:
-    return [run for run in member.process.runs or () if run.state is JobState.FAILING]
-
-
-def _has_failed(member: Member) -> bool:
-    return bool(_failures(member))
-
-
 def _reports_runs(member: Member) -> bool:
     """False for an older release, which would keep the role although its job fails, too."""
     return member.process.runs is not None  # mutant: R78 older
-
-
-def _offer(member: Member) -> _Offer | None:
-    """Return the rank and the jobs of a member; None if it could run none now."""
-    jobs = runnable_jobs(member)
-    return (len(jobs), member.installed, jobs) if jobs else None

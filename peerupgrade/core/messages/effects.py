@@ -10,7 +10,7 @@ The input that reports the result of each effect:
     SetTimer       -> TimerFired            RunProbes  -> Probed
     MeasureChecks  -> ChecksMeasured
     ConvertDocuments -> DocumentsConverted      RunTurnStep -> TurnStepEnded
-    StopMasterJobs -> MasterJobsEnded
+    StopMasterJob -> MasterJobEnded
     SendPacket, SendToMaster -> none: they may be lost
 """
 
@@ -67,6 +67,8 @@ class Requester(StrEnum):
     CONVERSION = "conversion"
     GOSSIP = "gossip"
     PEERS = "peers"
+    JOB_OFFERS = "job_offers"
+    JOB_LOCKS = "job_locks"
 
 
 class Timer(StrEnum):
@@ -174,15 +176,17 @@ class StopHooks(Struct, frozen=True):
     """Interrupt the hooks that this node should no longer run, without reporting a result."""
 
 
-class RunMasterJobs(Struct, frozen=True):
-    """Start those of the program's master jobs that have not been started since the last stop."""
+class RunMasterJob(Struct, frozen=True):
+    """Start one of the program's master jobs, and start it again whenever it fails."""
 
+    name: str
     epoch: int
-    names: tuple[str, ...]
 
 
-class StopMasterJobs(Struct, frozen=True):
-    """Cancel the master jobs, and report when all of them have ended."""
+class StopMasterJob(Struct, frozen=True):
+    """Cancel a master job, and report when it has ended."""
+
+    name: str
 
 
 class ConvertDocuments(Struct, frozen=True):
@@ -272,8 +276,8 @@ Effect: TypeAlias = (
     | WatchMembers
     | RunHooks
     | StopHooks
-    | RunMasterJobs
-    | StopMasterJobs
+    | RunMasterJob
+    | StopMasterJob
     | ConvertDocuments
     | RunTurnStep
     | StopTurnStep

@@ -147,8 +147,10 @@ class MasterJobExited(Struct, frozen=True):
     pause_s: float
 
 
-class MasterJobsEnded(Struct, frozen=True):
-    """All master jobs have ended after they were cancelled."""
+class MasterJobEnded(Struct, frozen=True):
+    """A master job has ended after it was cancelled."""
+
+    name: str
 
 
 class ObservedLatency(Struct, frozen=True):
@@ -324,7 +326,7 @@ Input: TypeAlias = (
     | HooksDone
     | HooksFailed
     | MasterJobExited
-    | MasterJobsEnded
+    | MasterJobEnded
     | DocumentsConverted
     | TurnStepEnded
     | TurnStepWaits

@@ -319,12 +319,16 @@ class Claim(Struct, frozen=True):
 
 
 class OfferJobs(Struct, frozen=True):
-    """Replace the offers of the master with this `token` and `epoch`, unless `number` is late."""
+    """Replace the offers of the master with this `token` and `epoch`, unless `number` is late.
+
+    `side_by_side` is kept for later masters; see `JobPlan`.
+    """
 
     token: str
     epoch: int
     number: int
     jobs: Offers
+    side_by_side: tuple[str, ...] = ()
 
 
 class HoldJob(Struct, frozen=True):

@@ -98,7 +98,7 @@ def command_hook_name(phase: HookPhase, downgrades: int) -> str:
 class Job(Struct, frozen=True):
     """The due hooks of one phase, for the versions after `above` up to and including `upto`.
 
-    If `only` has names, the job is just these migrations of `upto`, even if they are not due.
+    If `only` has names, the job is just these hooks of `upto`, even if they are not due.
     """
 
     phase: HookPhase

@@ -168,6 +168,8 @@ class Profile(Struct, frozen=True, kw_only=True):
     # The formats of its collections that have a `downgrade`. With None, its release of peerupgrade
     # cannot convert documents back.
     reversible: Annotated[Mapping[str, tuple[Version, ...]] | None, levels.ANY] = None
+    # Whether its release of peerupgrade runs jobs on other nodes than the master (R90).
+    takes_job_locks: Annotated[bool, levels.ANY] = False
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

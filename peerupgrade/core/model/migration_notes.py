@@ -1,4 +1,4 @@
-"""What the cluster record notes about single migrations, and how members announce their names.
+"""What the cluster record notes about single migrations.
 
 The progress of a migration exists only in the store, and only once it has begun. A note covers the
 time before that. It also survives the loss of the store, because members save the record to disk.
@@ -12,11 +12,9 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from peerupgrade.core.model.hook_names import named_hooks
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.versions import Version
-
-# The start of the keys in `Member.steps` that name migrations. Older releases ignore such keys.
-NAMED = "migration:"
 
 
 class Migration(Struct, frozen=True, order=True):
@@ -70,24 +68,14 @@ class MigrationNote(Struct, frozen=True, omit_defaults=True):
         return self.state in (NoteState.LOST, NoteState.ORDERED)
 
 
-def announced_names(migrations: Iterable[Migration]) -> dict[str, frozenset[Version]]:
-    """Return the entries of `Member.steps` that name these migrations."""
-    steps: dict[str, frozenset[Version]] = {}
-    for migration in migrations:
-        key = NAMED + migration.name
-        steps[key] = steps.get(key, frozenset()) | {migration.version}
-    return steps
-
-
 def named_migrations(steps: Mapping[str, Iterable[Version]]) -> frozenset[Migration]:
     """Return the migrations that `Member.steps` names.
 
-    Those of integrations have an empty name and are left out. They look up what is left to do, so
-    they can be repeated without harm, and need no notes.
+    Those of integrations are left out. They look up what is left to do, so they can be repeated
+    without harm, and need no notes.
     """
     return frozenset(
-        Migration(version, key.removeprefix(NAMED))
-        for key, versions in steps.items()
-        if key.startswith(NAMED) and key != NAMED
-        for version in versions
+        Migration(hook.version, hook.name)
+        for hook in named_hooks(steps)
+        if hook.phase == HookPhase.MIGRATION and not hook.is_repeatable
     )

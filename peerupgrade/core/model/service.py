@@ -121,7 +121,7 @@ def is_draining(member: Member) -> bool:
 
 
 def runnable_jobs(member: Member) -> tuple[str, ...]:
-    """Return the master jobs that a member would run if it were master now."""
+    """Return the master jobs that a member would run now if it had their locks."""
     if not member.process.jobs or member.process.is_closed or is_drained(member):
         return ()
     serves = member.membership is MembershipState.SERVING and member.operating is not None

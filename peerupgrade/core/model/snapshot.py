@@ -93,6 +93,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     stopped: tuple[StoppedNode, ...] = ()  # oldest first; some may have expired
     served: tuple[ServedRelease, ...] = ()
     job_locks: Mapping[str, JobLock] = msgspec.field(default_factory=dict)  # some may have expired
+    jobs_side_by_side: tuple[str, ...] = ()  # as of the latest `OfferJobs`
     is_change_unnoticed: bool = (
         False  # the store is unverified, and its quarantine has yet to begin
     )

@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from operator import attrgetter
 
+from peerupgrade.core.data.hook_runners import members_with_hooks
 from peerupgrade.core.data.migrations import owed_notes, runners
 from peerupgrade.core.data.progress import (
     conversion_progress,
@@ -22,7 +23,6 @@ from peerupgrade.core.data.progress import (
     format_version,
     has_both_kinds,
     hook_progress,
-    members_with_hooks,
 )
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hooks import HookPhase
@@ -524,7 +524,7 @@ def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     if record is None or record.job is None or record.open_notes:
         return []
     wanted = due_hooks(snapshot)
-    able = members_with_hooks(snapshot, wanted)
+    able = members_with_hooks(snapshot)
     blockers = [data.hook_pending(hook, record, able) for hook in begun if not hook.state.finished]
     owed = [note for note in owed_notes(snapshot) if note.migration.hook.key not in snapshot.steps]
     absent = [note for note in owed if not runners(snapshot, note.migration)]

@@ -1,4 +1,4 @@
-"""The master job of the simulated programs, and the world's own account of who runs it (S60)."""
+"""The master jobs of the simulated programs, and the world's own account of who runs them (S60)."""
 
 from __future__ import annotations
 
@@ -15,81 +15,100 @@ from peerupgrade.lab.sim.machines.machine import Machine
 JOB, ENDING_S = "sweep", 0.4
 
 
+@dataclass(slots=True, eq=False)
+class Run:
+    """One job on one machine, from its beginning until it has ended."""
+
+    machine: Machine
+    job: str
+    epoch: int
+    is_cancelled: bool = False
+
+
 @dataclass(slots=True)
 class JobRunner:
-    """Runs the job on the machines of one world.
+    """Runs the jobs on the machines of one world.
 
     Attributes:
-        running: The machines on which the job runs, or is still ending.
-        ending_s: How long the job takes to end once it is cancelled.
-        broken: The machines on which the job fails, each with the time that it needs for that.
-        starts: How often a node has begun the job.
+        runs: The jobs that run, or are still ending.
+        ending_s: How long a job takes to end once it is cancelled.
+        broken: The machines on which `JOB` fails, each with the time that it needs for that.
+        starts: How often a node has begun a job.
     """
 
     world: Kernel
-    running: list[Machine] = field(default_factory=list)
+    runs: list[Run] = field(default_factory=list)
     ending_s: float = ENDING_S
     broken: dict[Machine, float] = field(default_factory=dict)
     starts: int = 0
-    _last_run: tuple[int, str] = (0, "")
-    _uncancelled: dict[Machine, int] = field(default_factory=dict)  # the number of its start
+    _last_runs: dict[str, tuple[int, str]] = field(default_factory=dict)
 
-    def begin(self, machine: Machine, epoch: int) -> None:
-        """Begin the job, which must run nowhere else and get a higher epoch than before."""
-        self.world.narrate(f"{machine.name} begins the job with epoch {epoch}")
-        if others := self._accountable:
-            raise ViolationError(f"S60: the job runs on {others[0].name} and on {machine.name}")
-        run = (epoch, machine.name)
-        if run != self._last_run and epoch <= self._last_run[0]:
-            raise ViolationError(f"S60: the job's epoch goes from {self._last_run} to {run}")
-        self._last_run, self.starts = run, self.starts + 1
-        self.running.append(machine)
-        self._uncancelled[machine] = self.starts
-        self._watch(machine, self.starts, self.world.agenda.now_s, 1.0)
+    @property
+    def running(self) -> list[Machine]:
+        """The machines on which `JOB` runs, or is still ending."""
+        return self.machines_of(JOB)
 
-    def cancel(self, machine: Machine) -> None:
-        """Let the job end after `ending_s`."""
-        del self._uncancelled[machine]
-        self.world.act_later(machine, self.ending_s, partial(self._end, machine))
+    def machines_of(self, job: str) -> list[Machine]:
+        """Return the machines on which a job runs, or is still ending."""
+        return [run.machine for run in self.runs if run.job == job]
+
+    def begin(self, machine: Machine, job: str, epoch: int) -> None:
+        """Begin a job, which must run nowhere else and get a higher epoch than before."""
+        self.world.narrate(f"{machine.name} begins the job {job} with epoch {epoch}")
+        if others := [run.machine for run in self._accountable if run.job == job]:
+            raise ViolationError(f"S60: {job} runs on {others[0].name} and on {machine.name}")
+        last, this = self._last_runs.get(job, (0, "")), (epoch, machine.name)
+        if this != last and epoch <= last[0]:
+            raise ViolationError(f"S60: the epoch of {job} goes from {last} to {this}")
+        self._last_runs[job], self.starts = this, self.starts + 1
+        self.runs.append(run := Run(machine, job, epoch))
+        if job == JOB:
+            self._watch(run, self.world.agenda.now_s, 1.0)
+
+    def cancel(self, machine: Machine, job: str) -> None:
+        """Let a job end after `ending_s`."""
+        (run,) = (run for run in self.runs if (run.machine, run.job) == (machine, job))
+        run.is_cancelled = True
+        self.world.act_later(machine, self.ending_s, partial(self._end, run))
 
     def forget(self, machine: Machine) -> None:
-        """Note that the job has ended with its process."""
-        self.running = [other for other in self.running if other is not machine]
+        """Note that a machine's jobs have ended with its process."""
+        self.runs = [run for run in self.runs if run.machine is not machine]
 
     def check(self, machine: Machine, effect: effects.Effect) -> None:
-        """Raise `ViolationError` if an effect takes a node out of service while its job runs."""
+        """Raise `ViolationError` if an effect takes a node out of service while a job runs."""
         if isinstance(effect, effects.Operate) and effect.version is None and machine.node:
             is_away = machine.node.membership.state is NodeState.AWAY
             ends_work = is_away or self.world.has_lease_lapsed(machine)
         else:
             ends_work = isinstance(effect, effects.RunTurnStep)
-        if ends_work and machine in self._accountable:
-            raise ViolationError(f"S60: the job still runs on {machine.name} at {effect}")
+        if ends_work and any(run.machine is machine for run in self._accountable):
+            raise ViolationError(f"S60: a job still runs on {machine.name} at {effect}")
 
     @property
-    def _accountable(self) -> list[Machine]:
-        """The machines that run the job, and were not too recently frozen to have ended it."""
+    def _accountable(self) -> list[Run]:
+        """The runs on machines that were not too recently frozen to have ended them."""
         thawed_s = self.world.agenda.now_s - self.ending_s - 0.01
-        return [machine for machine in self.running if machine.paused_until_s < thawed_s]
+        return [run for run in self.runs if run.machine.paused_until_s < thawed_s]
 
-    def _watch(self, machine: Machine, start: int, began_s: float, pause_s: float) -> None:
-        """Look from time to time whether the run that begins at `began_s` has failed."""
-        agenda = self.world.agenda
+    def _watch(self, run: Run, began_s: float, pause_s: float) -> None:
+        """Look from time to time whether the attempt that begins at `began_s` has failed."""
+        agenda, machine = self.world.agenda, run.machine
 
         def look() -> None:
-            if self._uncancelled.get(machine) != start:
+            if run.is_cancelled:
                 return
             if machine not in self.broken:
-                self._watch(machine, start, began_s, 1.0)
+                self._watch(run, began_s, 1.0)
                 return
-            self._watch(machine, start, agenda.now_s + pause_s, Backoff(1.0, 30.0).after(pause_s))
-            failed = inputs.MasterJobExited(JOB, "broken", agenda.now_s - began_s, pause_s)
+            self._watch(run, agenda.now_s + pause_s, Backoff(1.0, 30.0).after(pause_s))
+            failed = inputs.MasterJobExited(run.job, "broken", agenda.now_s - began_s, pause_s)
             self.world.feed(machine, failed)
 
         wait_s = max(0.0, began_s - agenda.now_s) + self.broken.get(machine, 1.0)
         self.world.act_later(machine, wait_s, look)
 
-    def _end(self, machine: Machine) -> None:
-        self.world.narrate(f"{machine.name} has ended the job")
-        self.running.remove(machine)
-        self.world.feed(machine, inputs.MasterJobsEnded())
+    def _end(self, run: Run) -> None:
+        self.world.narrate(f"{run.machine.name} has ended the job {run.job}")
+        self.runs.remove(run)
+        self.world.feed(run.machine, inputs.MasterJobEnded(run.job))

@@ -28,6 +28,7 @@ from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.releases.unattended import Unattended
 from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
+from peerupgrade.lab.sim.several_programs import story as several_programs
 from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
 from peerupgrade.testing.shrink import shortest_failure
@@ -96,7 +97,11 @@ STORIES: dict[str, Callable[..., Story]] = {
     "by hand": ByHand,
 }
 # These have operators of their own, so no moment of theirs is replayed to follow the advice.
-_WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {"awkward": Awkward, "formats": draw_story}
+_WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
+    "awkward": Awkward,
+    "formats": draw_story,
+    "programs": several_programs.draw_story,
+}
 
 
 def _stories(seed: int) -> list[str]:

@@ -21,13 +21,14 @@ from peerupgrade.core.messages.replies import Done, Failed, Reply
 from peerupgrade.core.messages.requests import MoveDocuments, Request
 from peerupgrade.core.model.checks import Sample
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.hooks import HookState, Job
 from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.errors import RefusedError, UnknownMemberError
 from peerupgrade.lab.sim.job_runner import JobRunner
 from peerupgrade.lab.sim.machines.application import COLLECTION, SimApplication, formats
-from peerupgrade.lab.sim.machines.hook_runner import HookRun, registered
+from peerupgrade.lab.sim.machines.hook_runner import HookRun, announced, registered
 from peerupgrade.lab.sim.machines.kernel import Kernel
 from peerupgrade.lab.sim.machines.machine import GuardedOperations, Machine
 from peerupgrade.lab.sim.machines.network import Network
@@ -110,7 +111,8 @@ class World(Kernel):
                 {COLLECTION: formats(self, machine.version)} if machine.has_program else {}
             ),
             reversible={},
-            steps=registered(self.config, installed) if has_hooks else {},
+            takes_job_locks=True,
+            steps=announced(registered(self.config, installed)) if has_hooks else {},
             ephemeral=bool(self.config.bake_s),
             bake_ms=round(self.config.bake_s * 1000),
             observes=machine.observes,
@@ -151,6 +153,10 @@ class World(Kernel):
         """Return the configuration of a starting node. A scenario may adjust it."""
         return config
 
+    def hooks_of(self, machine: Machine, job: Job) -> list[HookState]:
+        """Return the hooks that a machine's program has up to the version of a job."""
+        return registered(self.config, job.upto)
+
     def _replace_container(self, machine: Machine) -> None:
         """Give a machine a new name and an empty disk, as when its container is replaced."""
         machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.life}"
@@ -181,13 +187,14 @@ class World(Kernel):
             case effects.Drain():
                 self.application.drain(machine, effect)
             case effects.RunHooks():
-                HookRun(self, self.network, self.hook_rng, machine, effect).begin()
+                hooks = self.hooks_of(machine, effect.job)
+                HookRun(self, self.network, self.hook_rng, machine, effect, hooks).begin()
             case effects.StopHooks():
                 pass  # the worst that an application can do is to continue
-            case effects.RunMasterJobs():
-                self.jobs.begin(machine, effect.epoch)
-            case effects.StopMasterJobs():
-                self.jobs.cancel(machine)
+            case effects.RunMasterJob():
+                self.jobs.begin(machine, effect.name, effect.epoch)
+            case effects.StopMasterJob():
+                self.jobs.cancel(machine, effect.name)
             case effects.ConvertDocuments():
                 self.application.convert(machine, effect)
             case effects.RunTurnStep():

@@ -151,7 +151,7 @@ class Driver:
     async def close(self) -> None:
         """Cancel the node's timers and tasks, and wait until the tasks have ended."""
         self.stopped.set()
-        self._jobs.stop()
+        self._jobs.stop_all()
         for timer in self._timers.values():
             timer.cancel()
         await self.tasks.close()
@@ -188,7 +188,7 @@ class Driver:
     def _fail(self, error: BaseException) -> None:
         """Stop the node because of an error."""
         self.failure = error
-        self._jobs.stop()
+        self._jobs.stop_all()
         if not isinstance(error, PeerUpgradeError):
             log.critical(
                 "The node stops because of an internal error. Please report this bug.",
@@ -216,8 +216,8 @@ class Driver:
             effects.SetTimer: self._set_timer,
             effects.Persist: self._persist,
             effects.WatchMembers: self._watch_members,
-            effects.RunMasterJobs: self._jobs.run,
-            effects.StopMasterJobs: lambda _: self._jobs.stop(),
+            effects.RunMasterJob: self._jobs.run,
+            effects.StopMasterJob: lambda effect: self._jobs.stop(effect.name),
             effects.SendPacket: self._send_packet,
             effects.SendToMaster: lambda effect: self._ports.store.send_to_master(effect.message),
             effects.Operate: lambda effect: self._emitted.append(_operating_event(effect)),

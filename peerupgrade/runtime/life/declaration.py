@@ -183,6 +183,7 @@ class Declaration:
             has_lasting_switches=role.has_lasting_switches,
             collections=callbacks.collections,
             reversible=callbacks.reversible,
+            takes_job_locks=True,
             steps=callbacks.steps,
             installs=callbacks.installs,
             installs_by_hand=not callbacks.installs,

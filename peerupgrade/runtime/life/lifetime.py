@@ -26,7 +26,7 @@ from peerupgrade.core.messages.inputs import (
     DetailsChanged,
     Stop,
 )
-from peerupgrade.core.model.hooks import HookState
+from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.versions import Behaviour, Version
@@ -352,7 +352,8 @@ class Lifetime:
             self._notifies = True
             for wanted in declared.role.receivers:
                 driver.tasks.keep(notifier_class()(wanted, connected.operations()).run)
-        if declared.runs_hooks and declared.application.hooks.names and not self._checks_migrations:
+        has_migrations = bool(declared.application.hooks.versions[HookPhase.MIGRATION])
+        if declared.runs_hooks and has_migrations and not self._checks_migrations:
             self._checks_migrations = True
             driver.tasks.keep(partial(report_missed_migrations, connected))
             driver.tasks.keep(partial(report_lost_migrations, connected))
@@ -457,7 +458,7 @@ class Lifetime:
             gate_state = gate_state.ended(clean_text(f"it has failed ({connected.driver.failure})"))
         elif self.state is State.STOPPED:
             gate_state = gate_state.ended("it has stopped")
-        elif self.state is State.STOPPING and connected.core.jobs.running is None:
+        elif self.state is State.STOPPING and not connected.core.jobs.running:
             # Running operations may still write.
             gate_state = replace(gate_state, is_running=False, reason=STOPPING)
         self.gate_state = gate_state

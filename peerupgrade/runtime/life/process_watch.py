@@ -226,7 +226,7 @@ class ProcessWatch:
         connected, now_s = self._connected, self._connected.ports.clock.now_s()
 
         def have_ended() -> bool:
-            return connected.core.jobs.running is None or connected.driver.stopped.is_set()
+            return not connected.core.jobs.running or connected.driver.stopped.is_set()
 
         timeout_s = self._declared.effective_settings.stop_timeout_s
         self._jobs_due_s = min(self._jobs_due_s, now_s + timeout_s)

@@ -78,7 +78,7 @@ async def sign_off_quickly(
     driver = connected.driver
 
     async def end_work() -> None:
-        await connected.waiters.until(lambda: connected.core.jobs.running is None)
+        await connected.waiters.until(lambda: not connected.core.jobs.running)
         await driver.runner.finish_hook_thread()
         _step_back(connected, settings, stop)
         await guards.drained(None)

@@ -546,7 +546,7 @@ class Operations:
             )
         self.driver.feed(SetAway(away))
         if away:
-            await self.waiters.until(lambda: self.core.jobs.running is None or not self.live())
+            await self.waiters.until(lambda: not self.core.jobs.running or not self.live())
             await self.guards.drained(None)
 
     @property

@@ -37,6 +37,7 @@ from peerupgrade.core.messages.replies import (
     SnapshotRead,
 )
 from peerupgrade.core.messages.requests import ReadSnapshot, SaveHook
+from peerupgrade.core.model.hook_names import announced_names
 from peerupgrade.core.model.hooks import (
     NO_CHECKPOINT,
     REVERSIBLE,
@@ -45,7 +46,6 @@ from peerupgrade.core.model.hooks import (
     Job,
     command_hook_name,
 )
-from peerupgrade.core.model.migration_notes import Migration, announced_names
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.schemes import parse_version
@@ -286,11 +286,9 @@ class Hooks:
 
     @property
     def names(self) -> Mapping[str, frozenset[Version]]:
-        """The names of the migrations, as the node announces them."""
-        return announced_names(
-            Migration(hook.version, "" if hook.is_repeatable else hook.name)
-            for hook in self._hooks[HookPhase.MIGRATION]
-        )
+        """The names of the hooks, as the node announces them."""
+        every = self._hooks.items()
+        return announced_names(hook.at_start(phase) for phase, hooks in every for hook in hooks)
 
     async def run(self, effect: RunHooks, store: Store, thread: HookThread) -> None:
         """Run the hooks that are due and have not finished. The first error ends the run."""

@@ -11,8 +11,8 @@ from typing import Any, TypeAlias
 
 from peerupgrade.base.backoff import Backoff
 from peerupgrade.base.wording.foreign_text import error_text
-from peerupgrade.core.messages.effects import RunMasterJobs
-from peerupgrade.core.messages.inputs import Input, MasterJobExited, MasterJobsEnded
+from peerupgrade.core.messages.effects import RunMasterJob
+from peerupgrade.core.messages.inputs import Input, MasterJobEnded, MasterJobExited
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call, check_callback
 from peerupgrade.runtime.program.guards import current_operation
@@ -77,26 +77,29 @@ class MasterJobRunner:
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
 
-    def run(self, order: RunMasterJobs) -> None:
-        """Start the jobs that have not been started since the last stop."""
-        for name in order.names:
-            if name not in self._wanted:
-                self._wanted.add(name)
-                _log.info("Starting the master job %r with epoch %d.", name, order.epoch)
-                self._start(name, order.epoch, _RETRY.first_s)
+    def run(self, order: RunMasterJob) -> None:
+        """Start a job."""
+        self._wanted.add(order.name)
+        _log.info("Starting the master job %r with epoch %d.", order.name, order.epoch)
+        self._start(order.name, order.epoch, _RETRY.first_s)
 
-    def stop(self) -> None:
-        """Cancel the jobs."""
-        if not self._wanted:
+    def stop(self, name: str) -> None:
+        """Cancel a job, unless that has been done."""
+        if name not in self._wanted:
             return
-        self._wanted.clear()
-        for timer in self._timers.values():
+        self._wanted.remove(name)
+        if timer := self._timers.pop(name, None):
             timer.cancel()
-        for name in self._tasks:
+        if name in self._tasks:
             _log.info("Cancelling the master job %r.", name)
             self._cancel(name)
-        if not self._tasks:
-            self._loop.call_soon(self._feed, MasterJobsEnded())
+        else:
+            self._loop.call_soon(self._feed, MasterJobEnded(name))
+
+    def stop_all(self) -> None:
+        """Cancel all jobs."""
+        for name in sorted(self._wanted):
+            self.stop(name)
 
     def _start(self, name: str, epoch: int, pause_s: float) -> None:
         task = self._tasks[name] = self._loop.create_task(self._work(name, epoch), name=name)
@@ -119,8 +122,7 @@ class MasterJobRunner:
         if name not in self._wanted:
             if error is not None:
                 _log.error("The master job %r has failed while it ended.", name, exc_info=error)
-            if not self._tasks:
-                self._feed(MasterJobsEnded())
+            self._feed(MasterJobEnded(name))
             return
         ran_s = self._loop.time() - began_s
         pause_s = _RETRY.first_s if ran_s > _RETRY.longest_s else pause_s

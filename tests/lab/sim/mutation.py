@@ -28,7 +28,7 @@ from tests.lab.sim.tags import ROOT, mutated
 _NOTICED = Path(__file__).with_name("noticed.json")
 _PROCESSES = 2
 _SCENARIOS = (
-    "jobs",
+    *("jobs", "several_programs"),
     *("raise_ahead", "outages"),
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),

@@ -150,7 +150,7 @@ def test_only_a_master_with_a_job_lifts_the_epoch_and_then_the_clock_counts():
     cluster.feed(master, ProcessSeen(ProcessReport(jobs=(JOB,))))
     cluster.run(5.0)
     assert cluster.jobs.running == [master]
-    assert master.node.jobs.running.epoch > 10**6
+    assert master.node.jobs.running[JOB] > 10**6
     cluster.restart_store()
     cluster.run(10.0)
     assert cluster.seen.record.epoch > 10**6 + 60_000
@@ -164,4 +164,4 @@ def test_a_lift_that_the_store_has_lost_is_exceeded_by_the_next():
     master = cluster.machines[cluster.seen.record.master]
     cluster.feed(master, ProcessSeen(ProcessReport(jobs=(JOB,))))
     cluster.run(5.0)
-    assert master.node.jobs.running.epoch > 10**6 + 60_000
+    assert master.node.jobs.running[JOB] > 10**6 + 60_000

@@ -10,7 +10,12 @@ end
 if own._offered_epoch == request.epoch and is_late(request, {number = own._offered_number}) then
   return reply('conflict')
 end
-put({_offered = request.jobs, _offered_epoch = request.epoch, _offered_number = request.number})
+put({
+  _offered = request.jobs,
+  _offered_epoch = request.epoch,
+  _offered_number = request.number,
+  _jobs_side_by_side = request.side_by_side,
+})
 offers = cjson.decode(request.jobs)
 expire_locks()
 save_locks()

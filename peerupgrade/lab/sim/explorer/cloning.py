@@ -21,7 +21,7 @@ def clone_core(core: NodeCore, rng: Rng) -> NodeCore:
     node.master = _copy(
         core.master, "hooks conversion moving witness attendance quarantine known pauses"
     )
-    node.jobs = _copy(core.jobs, "account")
+    node.jobs = _copy(core.jobs, "account holding offers")
     node.session, node.witness = Session(own), node.master.witness
     node.rng = node.mastership.rng = own.rng = own.disk.rng = rng
     own.timers = own.lease.timers = own.disk.timers = node.timers

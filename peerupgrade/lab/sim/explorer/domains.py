@@ -149,7 +149,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Member.missed_at_ms, Snapshot.refused_release, StoreState.refused_release,
         StoreState.writers, Snapshot.failed_member, StoreState.failed_member,
         Snapshot.served, StoreState.served, Snapshot.job_locks, StoreState.job_locks,
-        StoreState.offered,
+        StoreState.offered, Snapshot.jobs_side_by_side, Profile.takes_job_locks,
         Snapshot.stopped, StoreState.stopped, ClusterRecord.awaited, MemberChanged.stopped,
         Member.is_upgraded_in_place, Admit.is_upgraded_in_place, PersistedState.oldest_release,
         ClusterRecord.withdrawn_revision, Probation.began_at_ms, Probation.formats,
@@ -193,6 +193,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Mastership.timers, Mastership.deadline_s, Mastership.quorum_lost_since_s,
         Mastership.master_seen_s, Mastership._yields_until_s, Mastership._round,
         Mastership.claim_round, Mastership._names_none_until_s, Master.successor,
+        Master.job_plan,
         Mastership.epoch_floor,
         LockReleased.successor,
         Mastership._started_s, Mastership._votes, Mastership.members, Mastership._stays_until_s,
@@ -203,6 +204,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Master._calls, Master._ahead, Master._own_slots, StoreState.ahead,
         ConversionWatch._scope, ConversionWatch._scanned, ConversionWatch._confirming,
         ConversionWatch._confirmed, DueHooks.available, DueHooks.failure,
+        DueHooks._part,
     ),
 }  # fmt: skip
 _AMBIGUOUS = {"int", "float", "str", "tuple", "list", "dict", "set", "frozenset", "Mapping"}

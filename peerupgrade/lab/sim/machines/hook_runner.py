@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 from random import Random
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -20,11 +21,11 @@ from peerupgrade.core.messages.effects import RunHooks
 from peerupgrade.core.messages.inputs import HooksDone, HooksFailed
 from peerupgrade.core.messages.replies import Done, Reply, SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot, SaveHook
+from peerupgrade.core.model.hook_names import announced_names
 from peerupgrade.core.model.hooks import HookPhase, HookState
-from peerupgrade.core.model.migration_notes import NAMED
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
-from peerupgrade.lab.sim.machines.kernel import Kernel, WorldConfig
+from peerupgrade.lab.sim.machines.kernel import Kernel
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.network import Network
 
@@ -33,17 +34,35 @@ _UNITS = 3
 _UNIT_S = (0.0, 0.3)
 
 
-def registered(config: WorldConfig, release: Version) -> dict[str, frozenset[Version]]:
-    """Return, by phase, the versions up to a simulated release for which it has hooks."""
-    every = {
-        HookPhase.BEFORE: config.before,
-        HookPhase.MIGRATION: config.migrations,
-        NAMED + NAME: config.migrations,
+class HasHooks(Protocol):
+    """A description of a program, with the versions for which it has hooks."""
+
+    @property
+    def before(self) -> tuple[str, ...]:
+        """The versions with a `before` hook."""
+
+    @property
+    def migrations(self) -> tuple[str, ...]:
+        """The versions with a migration."""
+
+
+def registered(config: HasHooks, release: Version, name: str = NAME) -> list[HookState]:
+    """Return the hooks of a simulated release, oldest first within each phase."""
+    phases = {HookPhase.BEFORE: config.before, HookPhase.MIGRATION: config.migrations}
+    return [
+        HookState(phase, version, name)
+        for phase, texts in phases.items()
+        for version in sorted(map(parse_version, texts))
+        if version <= release
+    ]
+
+
+def announced(hooks: list[HookState]) -> dict[str, frozenset[Version]]:
+    """Return the versions and the names of a program's hooks as its node announces them."""
+    versions: dict[str, frozenset[Version]] = {
+        phase: frozenset(one.version for one in hooks if one.phase == phase) for phase in HookPhase
     }
-    return {
-        phase: frozenset(version for version in map(parse_version, texts) if version <= release)
-        for phase, texts in every.items()
-    }
+    return versions | announced_names(hooks)
 
 
 @dataclass(slots=True)
@@ -55,6 +74,7 @@ class HookRun:
     rng: Random
     machine: Machine
     effect: RunHooks
+    hooks: list[HookState]
 
     def begin(self) -> None:
         """Run the hooks that a master asks for, from the progress that the store has saved."""
@@ -68,8 +88,7 @@ class HookRun:
             return
         job, known = self.effect.job, reply.snapshot.steps
         todo = []
-        for version in sorted(registered(self.world.config, job.upto)[job.phase]):
-            fresh = HookState(job.phase, version, NAME)
+        for fresh in (hook for hook in self.hooks if hook.phase == job.phase):
             state = known.get(fresh.key, fresh)
             if may_run(reply.snapshot.record, job, fresh) and not state.finished:
                 todo.append(state)
@@ -95,7 +114,7 @@ class HookRun:
             effect.epoch,
             effect.job.phase,
             state.version,
-            NAME,
+            state.name,
             str(done),
             done,
             _UNITS,

@@ -14,7 +14,7 @@ from peerupgrade.core.messages import effects, inputs
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.rollout import TurnProgress, TurnStep
 from peerupgrade.lab.sim.checks.judging import require
-from peerupgrade.lab.sim.machines.hook_runner import registered
+from peerupgrade.lab.sim.machines.hook_runner import announced, registered
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.hosts import Hosts
 from peerupgrade.lab.sim.releases.programs import FIXED, NEW, OLD, Flaw, Process, Programs
@@ -117,7 +117,7 @@ class AwkwardHosts(Hosts):
         config = replace(config, catches_up=True)
         if Habit.NEEDS_BEFORE not in self.habits:
             return config
-        before = registered(self.config, config.installed)[HookPhase.BEFORE]
+        before = announced(registered(self.config, config.installed))[HookPhase.BEFORE]
         return replace(config, steps={HookPhase.BEFORE: before})
 
     def is_bad(self, release: int) -> bool:

@@ -1,0 +1,140 @@
+"""Which master jobs may run on other nodes than the master, and on which nodes they may not (R90).
+
+Theory of operation: every job that a member could run now may be offered, with two exceptions.
+
+Members do not say which program they are. If one release has the job "send" and the next one has
+"deliver" instead, these may be two programs, or the same work under a new name, which must not be
+done twice. Then only the jobs of the master or of the higher rank run, until the releases are the
+same. There is no such doubt about jobs that were seen side by side within one release, so the store
+remembers their names.
+
+Older releases of peerupgrade know no job locks, and begin their jobs as soon as they are master. So
+the jobs of such members are reserved: they are not offered, and the master keeps its own lock until
+the job locks from before their arrival are released.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
+from itertools import combinations
+from typing import NamedTuple
+
+import msgspec
+from msgspec import Struct
+
+from peerupgrade.core.liveness.verdicts import Liveness, Verdict
+from peerupgrade.core.mastership.job_runs import ROUND_MS, failing_runs, has_failing_runs
+from peerupgrade.core.model import groups
+from peerupgrade.core.model.job_locks import Offers
+from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.service import runnable_jobs
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.versions import Version
+
+
+class JobSet(NamedTuple):
+    """The jobs that a member could run now. The order of these tuples is the members' rank."""
+
+    size: int
+    installed: Version
+    names: tuple[str, ...]
+
+
+class JobPlan(Struct, frozen=True):
+    """What the master does with the members' jobs.
+
+    Attributes:
+        offers: What it offers, unless it runs the job itself.
+        reserved: The jobs of members with an older release of peerupgrade.
+        held_back: The jobs that may be another release's jobs under other names.
+        side_by_side: The jobs that are known to belong to different programs, sorted.
+    """
+
+    offers: Offers = msgspec.field(default_factory=dict)
+    reserved: frozenset[str] = frozenset()
+    held_back: frozenset[str] = frozenset()
+    side_by_side: tuple[str, ...] = ()
+
+
+NO_JOBS = JobPlan()
+
+
+def job_set_of(member: Member) -> JobSet | None:
+    """Return the jobs of a member; None if it could run none now."""
+    names = runnable_jobs(member)
+    return JobSet(len(names), member.installed, names) if names else None
+
+
+def plan_jobs(
+    snapshot: Snapshot, now_ms: int, liveness: Liveness, side_by_side: Iterable[str] = ()
+) -> JobPlan:
+    """Return the plan. `side_by_side` comes from the last one, which the store may not have yet."""
+    sets = groups.grouped(snapshot, job_set_of)
+    if not sets or snapshot.record is None:
+        return NO_JOBS
+    known = {*side_by_side, *snapshot.jobs_side_by_side}  # mutant: R90 remembered
+    for one, other in combinations(sets, 2):
+        if one.installed == other.installed and _own(one, other) and _own(other, one):
+            known |= _own(one, other) | _own(other, one)
+    master, chosen = snapshot.record.master, list[JobSet]()
+    for jobs in sorted(sets, key=lambda jobs: (master in sets[jobs], jobs), reverse=True):
+        if not any(_may_be_renamed(jobs, other, known) for other in chosen):  # mutant: R90 renamed
+            chosen.append(jobs)
+    running = {name for jobs in chosen for name in jobs.names}
+    reserved = _reserved(snapshot, liveness)
+
+    def barred(job: str) -> tuple[str, ...]:
+        able = [members for jobs, members in sets.items() if job in jobs.names]
+        return _barred(snapshot, now_ms, liveness, job, able)
+
+    offered = running - reserved  # mutant: R90 older
+    return JobPlan(
+        {job: barred(job) for job in sorted(offered)},
+        reserved,
+        frozenset(name for jobs in sets for name in jobs.names) - running,
+        tuple(sorted(known)),
+    )
+
+
+def _own(jobs: JobSet, other: JobSet) -> set[str]:
+    return set(jobs.names) - set(other.names)
+
+
+def _may_be_renamed(one: JobSet, other: JobSet, side_by_side: AbstractSet[str]) -> bool:
+    """True if a newer release lacks a job of an older one, and has only unknown jobs instead."""
+    older, newer = sorted((one, other), key=lambda jobs: jobs.installed)
+    added = _own(newer, older)
+    is_exchange = older.installed != newer.installed and bool(added and _own(older, newer))
+    return is_exchange and added.isdisjoint(side_by_side)
+
+
+def _reserved(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:
+    return frozenset(
+        job
+        for jobs, names in groups.grouped(snapshot, _jobs_without_locks).items()
+        if any(liveness.of(name) in (Verdict.ALIVE, Verdict.SUSPECTED) for name in names)
+        for job in jobs
+    )
+
+
+def _jobs_without_locks(member: Member) -> tuple[str, ...] | None:
+    return None if member.takes_job_locks else member.process.jobs or None
+
+
+def _barred(
+    snapshot: Snapshot, now_ms: int, liveness: Liveness, job: str, able: list[frozenset[str]]
+) -> tuple[str, ...]:
+    """Return the members on which a job fails or has just failed, if another can try it (R78).
+
+    So a job that fails everywhere visits each member once, and stays on the last one for a round.
+    """
+    failed = [
+        member.id
+        for member in groups.members_where(snapshot, has_failing_runs)
+        for run in failing_runs(member)
+        if run.name == job and (not run.until_ms or now_ms < run.until_ms + ROUND_MS)
+    ]
+    untried = (name for names in able for name in names if name not in failed)
+    # mutant: R78 barred
+    return tuple(failed) if failed and any(map(liveness.is_alive, untried)) else ()

@@ -1,0 +1,1 @@
+"""Clusters that several programs share, such as a web server and a worker."""

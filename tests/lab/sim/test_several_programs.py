@@ -1,0 +1,256 @@
+"""Jobs and hooks in a cluster that several programs share (R90, R91)."""
+
+from random import Random
+
+import pytest
+
+from peerupgrade.core.mastership.job_offers import JobOffers
+from peerupgrade.core.messages.effects import CallLock, CallStore
+from peerupgrade.core.messages.inputs import Resign, Stop
+from peerupgrade.core.messages.requests import HoldJob, OfferJobs
+from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.formats.programs import VERSIONS
+from peerupgrade.lab.sim.job_runner import JOB
+from peerupgrade.lab.sim.machines.kernel import WorldConfig
+from peerupgrade.lab.sim.seed_plan import child
+from peerupgrade.lab.sim.several_programs.programs import Program, ProgramWorld
+from peerupgrade.lab.sim.several_programs.story import ProgramStory, draw_story
+from tests.support.values import replace
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_programs_are_deployed_and_scaled_independently(seed):
+    coverage = Coverage()
+    draw_story(child(seed, "programs"), coverage).play()
+    assert coverage.exercised["S61 a master job runs"]
+
+
+def program(name, *jobs, **hooks):
+    return Program(name, [jobs] * len(VERSIONS), **hooks)
+
+
+class NoOffers(JobOffers):
+    """Like an older release, which neither makes offers nor waits for job locks."""
+
+    def begin(self, epoch, snapshot):
+        return NoOffers(epoch)
+
+    def reconcile(self, *_, **__):
+        return []
+
+
+class Hosts(ProgramWorld):
+    """The programs whose names begin with "old" have an older release of peerupgrade."""
+
+    requests, never_master = (), None
+
+    def configured(self, config):
+        return replace(super().configured(config), takes_job_locks=not config.id.startswith("old"))
+
+    def start(self, machine):
+        super().start(machine)
+        if machine.name.startswith("old"):
+            machine.node.jobs.offers = NoOffers()
+
+    def perform(self, machine, effect):
+        if isinstance(effect, CallStore) and isinstance(effect.request, OfferJobs | HoldJob):
+            self.requests += (effect.request,)
+        if not (machine is self.never_master and isinstance(effect, CallLock)):
+            super().perform(machine, effect)
+
+
+class Cluster(ProgramStory):
+    """The world fails a test if a job runs twice, or if its epoch falls."""
+
+    def __init__(self, *programs, **sizes):
+        config = WorldConfig(bootstrap_expect=1, versions=VERSIONS, writes=False)
+        super().__init__(Hosts(config, Random(1), programs), Coverage())
+        for one in programs:
+            self.scale(one.name, sizes.get(one.name, 1))
+        self.world.run_for(15.0)
+
+    @property
+    def master(self):
+        return self.world.machines[self.world.store.state.record.master]
+
+    @property
+    def placed(self):
+        """The program that runs each job."""
+        return {run.job: run.machine.name.partition(".")[0] for run in self.world.jobs.runs}
+
+    @property
+    def holder(self):
+        (machine,) = self.world.jobs.running
+        return machine
+
+    def upgrade(self, *programs, to=1):
+        self.release = to
+        for name in programs:
+            self.deploy(name)
+
+    def begin_slow_hook(self, unit_s):
+        """Upgrade both programs, and wait until the web server is in the middle of its hook."""
+        self.upgrade("web")
+        (web,) = self.nodes_of("web")
+        web.callback_hangs_s = unit_s
+        self.upgrade("worker")
+        self.expect(lambda: web.node.master.hooks.is_running, "the hook")
+        self.run(2.0)
+        return web
+
+    def finished_hooks(self):
+        """Return the hooks in the order in which they have finished."""
+        hooks = sorted(self.world.store.state.steps.values(), key=lambda hook: hook.saved_at_ms)
+        return [f"{hook.phase} {hook.version} {hook.name}" for hook in hooks if hook.finished]
+
+
+def web_and_workers(workers=2):
+    """The web server has more jobs, so it is the master."""
+    return Cluster(program("web", "a", "b"), program("worker", JOB), worker=workers)
+
+
+def test_a_single_program_needs_no_job_locks():
+    cluster = Cluster(program("web", "a", JOB), web=3)
+    cluster.upgrade("web")
+    cluster.settle()
+    assert cluster.holder is cluster.master
+    assert not [one for one in cluster.world.requests if isinstance(one, HoldJob)]
+
+
+def test_the_jobs_of_all_programs_run():
+    cluster = web_and_workers()
+    starts = cluster.world.jobs.starts
+    cluster.run(60.0)
+    assert cluster.placed == {"a": "web", "b": "web", JOB: "worker"}
+    assert cluster.world.jobs.starts == starts
+
+
+@pytest.mark.parametrize("phase", ["before", "migrations"])
+@pytest.mark.parametrize("trouble", [{"callback_hangs_s": 100.0}, {"hook_fails": 1000}])
+def test_a_job_goes_on_beside_the_hook_of_another_program(phase, trouble):
+    cluster = Cluster(program("web", **{phase: ("2.0",)}), program("worker", JOB))
+    cluster.upgrade("web")
+    for name, value in trouble.items():
+        setattr(cluster.nodes_of("web")[0], name, value)
+    cluster.upgrade("worker")
+    cluster.run(150.0)
+    assert (cluster.master.name, cluster.placed) == ("web.1", {JOB: "worker"})
+    cluster.master.callback_hangs_s, cluster.master.hook_fails = 0.0, 0
+    cluster.settle()
+    cluster.run(5.0)
+    assert cluster.holder is cluster.master
+
+
+@pytest.mark.parametrize("ending_s", [0.4, 8.0])
+def test_a_job_ends_before_another_node_takes_its_lock(ending_s):
+    cluster = web_and_workers()
+    cluster.world.jobs.ending_s, first = ending_s, cluster.holder
+    cluster.world.listen(first, is_open=False)
+    cluster.world.run_for(ending_s + 0.1)
+    assert cluster.holder is not first
+
+
+def test_a_holder_that_is_cut_off_ends_its_job_in_time():
+    cluster = web_and_workers()
+    first = cluster.holder
+    first.link.requests_cut = True
+    cluster.world.run_for(4.5)
+    assert cluster.holder is not first
+
+
+@pytest.mark.parametrize("ending_s", [0.4, 8.0])
+def test_a_new_master_waits_for_the_holder_of_its_job(ending_s):
+    cluster = web_and_workers()
+    world, first = cluster.world, cluster.holder
+    (other,) = set(cluster.nodes_of("worker")) - {first}
+    web, world.jobs.ending_s = cluster.master, ending_s
+    world.kill(web)
+    world.never_master = first
+    world.run_for(5.0 + ending_s)
+    assert cluster.holder is cluster.master is other
+
+
+def test_a_master_that_could_run_an_offered_job_is_elected_anew():
+    cluster = Cluster(program("web", JOB, migrations=("2.0",)), program("worker", JOB))
+    web = cluster.begin_slow_hook(10.0)
+    cluster.world.listen(web, is_open=False)
+    cluster.run(3.0)
+    epoch = cluster.world.store.state.record.epoch
+    cluster.world.listen(web, is_open=True)
+    cluster.run(3.0)
+    assert (cluster.placed, cluster.world.store.state.record.epoch) == ({JOB: "worker"}, epoch)
+    cluster.settle()
+    assert cluster.holder is cluster.master is web
+
+
+def test_a_failing_job_visits_each_node_once_in_a_round():
+    cluster = web_and_workers(3)
+    jobs, workers = cluster.world.jobs, cluster.nodes_of("worker")
+    jobs.broken, jobs.starts, first = dict.fromkeys(workers, 0.01), 0, cluster.holder
+    cluster.run(200.0)
+    assert jobs.starts == 2
+    del jobs.broken[first]
+    cluster.run(150.0)
+    assert cluster.holder is first
+
+
+def test_a_renamed_job_never_runs_beside_its_former_self():
+    cluster = Cluster(Program("web", [("send",), ("deliver",)]), web=3)
+    cluster.release = 1
+    for machine in cluster.nodes_of("web"):
+        cluster.world.restart(machine, 1)
+        cluster.world.run_for(10.0, lambda: len(cluster.placed) > 1)
+        assert cluster.placed == {"deliver": "web"}
+
+
+def test_jobs_that_have_run_side_by_side_go_on_while_one_program_is_ahead():
+    cluster = web_and_workers()
+    cluster.upgrade("web")
+    cluster.world.feed(cluster.master, Resign())
+    cluster.run(20.0)
+    assert cluster.placed == {"a": "web", "b": "web", JOB: "worker"}
+
+
+@pytest.mark.parametrize("master_stops", [False, True])
+def test_a_job_has_ended_before_an_older_release_can_begin_it(master_stops):
+    web = program("web", migrations=("2.0",))
+    cluster = Cluster(web, program("worker", JOB), program("old", JOB), old=0)
+    world = cluster.world
+    cluster.begin_slow_hook(3.0)
+    assert (cluster.master.name, cluster.placed) == ("web.1", {JOB: "worker"})
+    world.jobs.ending_s = 2.0 if master_stops else 15.0
+    world.never_master = cluster.holder
+    cluster.scale("old", 1)
+    if master_stops:
+        world.run_for(0.1)
+        world.feed(cluster.master, Stop(leave=True))
+    world.run_for(40.0)
+    assert cluster.placed == {JOB: "old"}
+
+
+@pytest.mark.parametrize("phase", ["before", "migrations"])
+def test_each_program_runs_its_hook_of_the_same_version(phase):
+    cluster = Cluster(program("web", **{phase: ("2.0",)}), program("worker", **{phase: ("2.0",)}))
+    cluster.upgrade("web", "worker")
+    cluster.settle()
+    assert sorted(hook.split()[-1] for hook in cluster.finished_hooks()) == ["web", "worker"]
+
+
+@pytest.mark.parametrize("phase", ["before", "migrations"])
+def test_programs_take_turns_in_the_order_of_the_versions(phase):
+    web, worker = {phase: ("2.0", "4.0")}, {phase: ("3.0",)}
+    cluster = Cluster(program("web", **web), program("worker", **worker))
+    cluster.upgrade("web", "worker", to=3)
+    cluster.settle()
+    assert [hook.split()[1] for hook in cluster.finished_hooks()] == ["2.0", "3.0", "4.0"]
+
+
+@pytest.mark.parametrize("phase", ["before", "migrations"])
+def test_a_hook_that_a_later_release_has_renamed_runs_once(phase):
+    hooks = {phase: ("2.0",)}
+    cluster = Cluster(program("web", **hooks), program("renamed", **hooks))
+    cluster.upgrade("renamed", to=2)
+    cluster.upgrade("web")
+    cluster.run(20.0)
+    assert str(cluster.world.store.state.record.data) == "2.0"
+    assert len(cluster.finished_hooks()) == 1
