@@ -15,6 +15,7 @@ from tests.chaos.report import gaps, show, summary
 from tests.chaos.round_trip import RoundTrip
 from tests.chaos.run import Run
 from tests.chaos.sentinel_run import SentinelRun
+from tests.chaos.two_programs import TwoPrograms
 
 _PROGRESS_EVERY_S = 10.0
 
@@ -38,6 +39,9 @@ def parse(arguments):
         metavar="RECORDS",
         help="instead, convert records forward, back and forward again [default: 200000]",
     )
+    store.add_argument(
+        "--programs", action="store_true", help="instead, two programs with jobs and hooks"
+    )
     return parser.parse_args(arguments)
 
 
@@ -58,14 +62,14 @@ async def run_for(run, minutes):
         telling.cancel()
 
 
-def round_trip(directory, seed, options):
-    trip = RoundTrip(directory, seed, options.round_trip)
-    asyncio.run(trip.go())
-    found = {"problems": len(trip.problems), "examples": trip.problems[:10]}
-    print(json.dumps({"seed": seed, **trip.counts, **found}, indent=2))
-    if not trip.problems and options.keep is None:
+def own_run(run, directory, seed, options):
+    """Play a run that judges itself."""
+    asyncio.run(run.go())
+    found = {"problems": len(run.problems), "examples": run.problems[:10]}
+    print(json.dumps({"seed": seed, **run.counts, **found}, indent=2))
+    if not run.problems and options.keep is None:
         shutil.rmtree(directory)
-    return 1 if trip.problems else 0
+    return 1 if run.problems else 0
 
 
 def main(arguments=None):
@@ -79,7 +83,9 @@ def main(arguments=None):
         directory.mkdir(parents=True)
     print(f"seed {seed}, in {directory}", file=sys.stderr, flush=True)
     if options.round_trip:
-        return round_trip(directory, seed, options)
+        return own_run(RoundTrip(directory, seed, options.round_trip), directory, seed, options)
+    if options.programs:
+        return own_run(TwoPrograms(directory, seed, options.minutes), directory, seed, options)
     if options.sentinels:
         run = SentinelRun(directory, seed)
     else:
