@@ -431,38 +431,82 @@ class Settings:
         if any(text != text.encode(errors="replace").decode() for text in shown):
             raise ConfigError("zone and labels are not valid text", hint="give them in UTF-8")
 
-    @classmethod
-    @hides_variables
-    def from_env(cls, **defaults: Any) -> Self:
-        """Build settings from the environment variables, which mean the same as to an agent.
+    if TYPE_CHECKING:
+        # This signature lets editors complete the arguments; `tests/typed` compares it with the
+        # fields. It was released as `**defaults: Any`, and must accept the same programs. Any other
+        # type, even in a union with `Any` or in an overload, is an error in a subclass that
+        # overrides the method with a narrower one.
+        @classmethod
+        def from_env(  # noqa: PLR0913 - one argument for each setting
+            cls,
+            *,
+            name: Any = "",
+            ephemeral: Any = False,
+            observer: Any = False,
+            standalone: Any = False,
+            cluster: Any = "default",
+            zone: Any = "",
+            labels: Any = ...,
+            state_dir: Any = "",
+            installed: Any = "",
+            changes: Any = None,
+            build: Any = "",
+            lowest_supported: Any = "0",
+            version_scheme: Any = "pep440",
+            version_list: Any = "",
+            store: Any = "",
+            moved_from: Any = "",
+            lock_servers: Any = (),
+            lock_ttl_s: Any = 3.0,
+            min_replicas: Any = 0,
+            quarantine_s: Any = 5.0,
+            partitions: Any = 1,
+            conversion_pace: Any = "adaptive",
+            bootstrap_expect: Any = 1,
+            lease_s: Any = 0.0,
+            bake_s: Any = 0.0,
+            guard_max_s: Any = 1.0,
+            start_timeout_s: Any = 30.0,
+            on_stop: Any = "leave",
+            stop_timeout_s: Any = 10.0,
+            listen: Any = "127.0.0.1:0",
+            token: Any = "",
+            tokens: Any = "",
+            certificate: Any = "",
+            certificate_key: Any = "",
+            client_ca: Any = "",
+            insecure_http: Any = False,
+            address: Any = "",
+            gossip_between_machines: Any = False,
+            gossip: Any = "auto",
+            advertise: Any = "",
+            join: Any = (),
+            keyring: Any = "",
+            **defaults: Any,
+        ) -> Self:
+            """Build settings from variables such as `PEERUPGRADE_STORE`.
 
-        Each setting has a variable, such as `PEERUPGRADE_STORE`. The variables
-        `PEERUPGRADE_STORE_FILE` and `PEERUPGRADE_TOKEN_FILE` name files with those two secrets. A
-        warning names any unknown variable that begins with `PEERUPGRADE_`.
+            The arguments are those of `Settings`. Each applies unless its variable is set.
+            """
 
-        Args:
-            **defaults: The values of the settings that no variable gives.
+    else:
 
-        Raises:
-            ConfigError: A setting is missing or invalid, or a file cannot be read.
-        """
-        given = sources.from_variables(DECLARED, sources.variables(DECLARED))
-        known = list(map(sources.variable_name, (*DECLARED, "store_file", "token_file")))
-        for variable, hint in sources.unknown_variables(known):
-            texts.warn_once(f"{variable} is not a setting of this node and has no effect: {hint}")
-        for name in ("store", "token"):
-            variable = sources.variable_name(name)
-            if path := texts.variable(f"{variable}_FILE"):
-                if name in given:
-                    raise ConfigError(
-                        f"{variable} and {variable}_FILE are alternatives",
-                        hint="give only one of them",
-                    )
-                given[name] = texts.read_value(path, f"{variable}_FILE")
-        chosen = defaults | given
-        if isinstance(chosen.get("name"), str):
-            chosen["name"] = chosen["name"].replace(sources.HOST, sources.host_name())
-        return cls(**chosen)
+        @classmethod
+        @hides_variables
+        def from_env(cls, **defaults: Any) -> Self:
+            """Build settings from environment variables, which mean the same as to an agent.
+
+            Each setting has a variable, such as `PEERUPGRADE_STORE`. The variables
+            `PEERUPGRADE_STORE_FILE` and `PEERUPGRADE_TOKEN_FILE` name files with those two secrets.
+            A warning names any unknown variable that begins with `PEERUPGRADE_`.
+
+            Args:
+                **defaults: The values of the settings that no variable gives.
+
+            Raises:
+                ConfigError: A setting is missing or invalid, or a file cannot be read.
+            """
+            return cls(**_with_variables(defaults))
 
     @property
     def has_changes(self) -> bool:
@@ -604,6 +648,27 @@ class WorkerSettings(Settings):
 
 
 DECLARED = declarations(Settings)
+
+
+def _with_variables(defaults: dict[str, Any]) -> dict[str, Any]:
+    """Return the arguments for `Settings`, in which the variables override `defaults`."""
+    given = sources.from_variables(DECLARED, sources.variables(DECLARED))
+    known = list(map(sources.variable_name, (*DECLARED, "store_file", "token_file")))
+    for variable, hint in sources.unknown_variables(known):
+        texts.warn_once(f"{variable} is not a setting of this node and has no effect: {hint}")
+    for name in ("store", "token"):
+        variable = sources.variable_name(name)
+        if path := texts.variable(f"{variable}_FILE"):
+            if name in given:
+                raise ConfigError(
+                    f"{variable} and {variable}_FILE are alternatives",
+                    hint="give only one of them",
+                )
+            given[name] = texts.read_value(path, f"{variable}_FILE")
+    chosen = defaults | given
+    if isinstance(chosen.get("name"), str):
+        chosen["name"] = chosen["name"].replace(sources.HOST, sources.host_name())
+    return chosen
 
 
 def is_expected_back(settings: Settings) -> bool:

@@ -47,7 +47,7 @@ from peerupgrade.runtime.program.hook_callbacks import Register
 from peerupgrade.runtime.program.master_jobs import MasterJob
 from peerupgrade.runtime.program.peers import PeerUpdate
 from peerupgrade.runtime.program.switches import OnActing
-from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep
+from peerupgrade.runtime.program.turn_callbacks import IsStepDone, RunStep, StepName
 from peerupgrade.runtime.program.upgrade_checks import Measure
 from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings, check_name
@@ -588,7 +588,7 @@ class Node(OldNode):
 
     @old_arguments(look="is_done")
     def on_turn(
-        self, step: str, *, is_done: IsStepDone | None = None
+        self, step: StepName, *, is_done: IsStepDone | None = None
     ) -> Callable[[_RunStep], _RunStep]:
         """Decorator: run `callback(context)` for one step when a rollout upgrades this node.
 

@@ -1,7 +1,7 @@
 """A user's program; strict type checkers accept it. `assert_type` checks what they infer."""
 
 from collections.abc import AsyncGenerator
-from typing import Any, assert_type
+from typing import Any, TypedDict, assert_type
 
 import peerupgrade
 from peerupgrade import (
@@ -13,6 +13,7 @@ from peerupgrade import (
     Settings,
     StepContext,
     TurnContext,
+    WriteBatch,
 )
 from peerupgrade.testing import Cluster, rolling
 
@@ -97,6 +98,27 @@ def release(node: Node, shared: dict[str, Any]) -> Collection:
 @rolling(old=release, new=release, seeds=1)
 async def test_rolling(program: Collection, shared: dict[str, Any], rng: Any) -> None:
     await program.get("monday")
+
+
+class Note(TypedDict):
+    text: str
+
+
+async def with_typed_values() -> None:
+    typed: Collection[Note] = node.collection("notes")
+    assert_type(await typed.get("monday"), Record[Note] | None)
+    assert_type(await typed.get_many(["monday"]), dict[str, Record[Note]])
+    assert_type(typed.batch(), WriteBatch[Note])
+    async for record in typed.scan():
+        assert_type(record.value, Note)
+    await typed.put("monday", {"text": "milk"})
+    await typed.put("monday", "milk")  # type: ignore[arg-type]
+    typed.batch().put("monday", "milk")  # type: ignore[arg-type]
+    await with_any_value(typed)
+
+
+async def with_any_value(untyped: Collection) -> None:
+    await untyped.put("monday", "milk")
 
 
 async def mistakes() -> None:

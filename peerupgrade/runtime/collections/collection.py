@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from inspect import isawaitable
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from peerupgrade.core.data.partition_requests import is_elsewhere
 from peerupgrade.core.messages.replies import (
@@ -52,6 +52,7 @@ from peerupgrade.errors import (
     UnavailableError,
 )
 from peerupgrade.runtime.collections.formats import Codec, Formats
+from peerupgrade.runtime.collections.generic import Generic, Value
 from peerupgrade.runtime.collections.latency import LatencyMeter
 from peerupgrade.runtime.collections.read_errors import name_record
 
@@ -78,7 +79,7 @@ class _Expiring:
 
 
 @dataclass(frozen=True, slots=True)
-class Record(_Expiring):
+class Record(_Expiring, Generic[Value]):
     """One entry of a collection of shared data.
 
     Attributes:
@@ -89,9 +90,13 @@ class Record(_Expiring):
     """
 
     key: str
-    value: Any
+    value: Value
     format: str
     stamp: int
+
+    if TYPE_CHECKING:
+        # Otherwise, a record that a program makes itself would get the type of its first value.
+        def __init__(self, key: str, value: Any, format: str, stamp: int) -> None: ...  # noqa: A002
 
     @property
     def expires_at(self) -> datetime | None:
@@ -139,13 +144,16 @@ class Access:
     asks_version: Callable[[], None] = lambda: None
 
 
-class Collection:
+class Collection(Generic[Value]):
     """A key-value collection of records that all nodes share. `Node.collection` returns one.
 
     Writes use the format of the version that the node behaves as; reads accept every registered
     format. Keys are text. All methods raise `UnavailableError` if the store does not answer; a
     write may have been done nevertheless. Other threads can call them, too, each in an event loop
     of its own.
+
+    Annotate it as `Collection[Note]` to tell a type checker that its values are of the type `Note`.
+    Without that, `Value` is `Any`.
     """
 
     def __init__(self, name: str, access: Access) -> None:
@@ -196,7 +204,7 @@ class Collection:
 
     # --- reading ----------------------------------------------------------------------------------
 
-    async def get(self, key: str) -> Record | None:
+    async def get(self, key: str) -> Record[Value] | None:
         """Return the record that is stored under a key, or None if there is none.
 
         An error of your `decode` or `upgrade` function passes, with a note that names the record.
@@ -211,7 +219,7 @@ class Collection:
 
     async def get_many(
         self, keys: Iterable[str], *, on_error: OnError | None = None
-    ) -> dict[str, Record]:
+    ) -> dict[str, Record[Value]]:
         """Return the records that exist for these keys, by key.
 
         The keys are read in one request, or in one for each part if the data is split across
@@ -232,7 +240,7 @@ class Collection:
 
     async def scan(
         self, count: int = 100, *, on_error: OnError | None = None
-    ) -> AsyncIterator[Record]:
+    ) -> AsyncIterator[Record[Value]]:
         """Iterate over all records, each once, in no particular order.
 
         Records that are written or deleted during the scan may be missing. While the data is being
@@ -267,7 +275,7 @@ class Collection:
     async def put(
         self,
         key: str,
-        value: Any,
+        value: Value,
         *,
         ttl_s: float = 0.0,
         keep_ttl: bool = False,
@@ -315,7 +323,7 @@ class Collection:
         batch.delete(key, expect=expect)
         await batch.commit()
 
-    def batch(self) -> WriteBatch:
+    def batch(self) -> WriteBatch[Value]:
         """Return an empty batch, whose writes and deletions are made together or not at all.
 
         Add changes with its methods `put` and `delete`, and send them with `commit`.
@@ -438,20 +446,20 @@ class Collection:
             raise kind(f"the node does not operate now{why}", hint=_RETRY)
         return writer
 
-    def _record(self, key: str, stored: StoredDocument) -> Record:
+    def _record(self, key: str, stored: StoredDocument) -> Record[Value]:
         try:
             value = self.formats.decode(stored)
         except Exception as error:
             name_record(error, self.name, key, stored.format)
             raise
-        record = Record(key, value, stored.format, stored.stamp)
+        record: Record[Value] = Record(key, value, stored.format, stored.stamp)
         if stored.expires_at_ms:
             object.__setattr__(record, "_expires_at_ms", stored.expires_at_ms)
         return record
 
     async def _record_or_none(
         self, key: str, stored: StoredDocument, on_error: OnError | None
-    ) -> Record | None:
+    ) -> Record[Value] | None:
         try:
             return self._record(key, stored)
         except Exception as error:
@@ -515,17 +523,17 @@ class _Change:
         return Put(self.key, target, payload, self.ttl_ms, self.expect)  # mutant: put stamp
 
 
-class WriteBatch:
+class WriteBatch(Generic[Value]):
     """Changes to one collection that are made together or not at all."""
 
-    def __init__(self, collection: Collection) -> None:
+    def __init__(self, collection: Collection[Value]) -> None:
         self._collection = collection
         self._changes: list[_Change] = []
 
     def put(
         self,
         key: str,
-        value: Any,
+        value: Value,
         *,
         ttl_s: float = 0.0,
         keep_ttl: bool = False,

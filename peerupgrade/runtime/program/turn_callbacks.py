@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
-from typing import Protocol, TypeAlias
+from typing import Literal, Protocol, TypeAlias
 
 from peerupgrade.core.messages.effects import TurnStepOrder
 from peerupgrade.core.messages.inputs import InstalledChanged, StepOutcome
@@ -58,6 +58,8 @@ class TurnContext:
         return type(self), (self.step, self.version, self.before, self.attempt, _ignore, self.task)
 
 
+# Editors complete these names. `str` stays allowed, because programs keep names in variables.
+StepName: TypeAlias = Literal["prepare", "drain", "install", "restart", "verify", "undrain"] | str  # noqa: PYI051
 RunStep: TypeAlias = Callable[[TurnContext], Awaitable[str | None] | str | None]
 IsStepDone: TypeAlias = Callable[[TurnContext], Awaitable[bool | None] | bool | None]
 ReadInstalled: TypeAlias = Callable[[], Awaitable[tuple[str, str]]]
