@@ -54,12 +54,27 @@ async def test_a_connection_that_is_cut_after_ping_is_only_an_outage(cuts, recov
 
 
 @pytest.mark.parametrize("denied", [(), ("info", "config")])
-async def test_neither_volatile_eviction_nor_secrecy_is_a_flaw(denied, tmp_path):
+async def test_volatile_eviction_is_only_a_warning_and_secrecy_is_no_flaw(denied, tmp_path):
     extra = ["maxmemory 64mb", "maxmemory-policy volatile-lru"]
     async with EmbeddedServer(tmp_path, extra_config=extra) as server:
         link = link_to(await url_without(server.url, *denied), "a")
         async with contextlib.aclosing(await link.connect()) as line:
-            assert problems(await preflight(line)) == []
+            flaws = problems(await preflight(line))
+    assert [flaw.level for flaw in flaws] == ([] if denied else ["warning"])
+    assert all("evict the master's lock" in flaw.text for flaw in flaws)
+
+
+async def test_a_full_server_evicts_a_lock_before_a_cache(tmp_path):
+    extra = ["maxmemory 8mb", "maxmemory-policy volatile-ttl", "appendonly no"]
+    async with (
+        EmbeddedServer(tmp_path, extra_config=extra) as server,
+        contextlib.aclosing(await link_to(server.url, "a").connect()) as line,
+    ):
+        await line.ask("SET", "record", 1)
+        await line.ask("SET", "lock", 1, "EX", 3600)
+        for number in range(500):
+            await line.ask("SET", f"cache:{number}", "x" * 100_000, "EX", 86_400)
+        assert (await line.ask("GET", "record"), await line.ask("GET", "lock")) == ("1", None)
 
 
 async def test_a_command_says_why_no_cluster_can_form(tmp_path):

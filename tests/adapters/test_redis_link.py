@@ -623,6 +623,14 @@ class TestPreflight:
         (problem,) = problems(facts_of(connected_replicas=1))
         assert "min-replicas-to-write 1" in problem.hint
 
+    @pytest.mark.parametrize(("replicas", "safe"), [(1, 1), (2, 1), (3, 2), (4, 2), (5, 3)])
+    def test_one_that_would_write_with_a_minority_is(self, replicas, safe):
+        for number in range(replicas + 1):
+            given = {"needs_replicas": number > 0, "replicas_to_write": number}
+            flaws = problems(facts_of(connected_replicas=replicas, **given))
+            assert [flaw.level for flaw in flaws] == ["warning"] * (number < safe)
+            assert all(f"set min-replicas-to-write {safe} " in flaw.hint for flaw in flaws)
+
     def test_an_old_server_is(self):
         assert problems(facts_of(version=(6, 0, 16))) == [
             ServerProblem("error", "the server is redis 6.0.16", "use 6.2 or newer")

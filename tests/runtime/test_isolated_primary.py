@@ -64,6 +64,32 @@ async def test_each_unsafe_lag_is_named_and_the_advice_ends_the_warning(stack, t
     assert f"{LAG} allows, which it hides" in flaw.text
 
 
+async def test_doctor_warns_of_a_number_of_replicas_that_a_minority_reaches(stack, tmp_path):
+    primary, _ = await as_in_the_guide(stack, tmp_path, binary := find_server())
+    others = [await topologies.replica(stack, tmp_path / name, binary, primary) for name in "ab"]
+
+    async def has_replicas(number):
+        info = await run(primary.url, "INFO", "replication")
+        return info["min_slaves_good_slaves"] == number
+
+    async def findings():
+        return [one for one in await node.operations.doctor() if one.level != "ok"]
+
+    await eventually(lambda: has_replicas(3))
+    async with made(primary.url) as node:
+        (finding,) = await findings()
+        assert finding.level == "warning"
+        assert "together with 1 of its 3 replicas" in finding.text
+        await run(primary.url, "CONFIG", "SET", *finding.hint.split()[1:3])
+        assert await findings() == []
+    for replica in others:
+        await run(replica.url, "REPLICAOF", "NO", "ONE")
+    await eventually(lambda: has_replicas(1))
+    assert not await accepts(primary)
+    await run(primary.url, "CONFIG", "SET", "min-replicas-to-write", 1)
+    assert await accepts(primary)
+
+
 async def test_doctor_and_the_log_warn_of_sentinels_that_do_not_wait_for_the_lag(
     stack, tmp_path, caplog
 ):

@@ -17,7 +17,7 @@ _OTHER_PRODUCTS = ("valkey", "kvrocks", "dragonfly", "upstash")
 _COUNTS_REPLICAS = (6, 2, 7)
 _LAG_S = 2  # replicas report once a second, so a lag of 1 can refuse writes although all is well
 _LAG_ERROR_S = 2  # the server counts the lag in whole seconds, and only once a second
-_LAG = "min-replicas-max-lag"
+_LAG, _TO_WRITE = "min-replicas-max-lag", "min-replicas-to-write"
 
 
 @dataclass(frozen=True)
@@ -32,6 +32,8 @@ class ServerFacts:
         connections_max: The setting `maxclients`; 0 if the server does not report it.
         lag_s: The setting `min-replicas-max-lag` if it is in force, and otherwise 0; None if the
             server does not allow CONFIG.
+        replicas_to_write: The setting `min-replicas-to-write` if it is in force and the server
+            allows CONFIG, and otherwise 0.
     """
 
     product: str
@@ -47,6 +49,7 @@ class ServerFacts:
     needs_replicas: bool = False
     connections_max: int = 0
     lag_s: int | None = 0
+    replicas_to_write: int = 0
 
 
 @dataclass(frozen=True)
@@ -62,9 +65,11 @@ async def preflight(connection: StoreConnection) -> ServerFacts:
     """Read a server's version, role and configuration, inside a `redis_errors` block."""
     about, config = connection.begin("INFO"), connection.begin("CONFIG", "GET", "appendfsync")
     lag = connection.begin("CONFIG", "GET", _LAG)
+    to_write = connection.begin("CONFIG", "GET", _TO_WRITE)
     info = await read_info(about)
     needs_replicas, lag_text = "min_slaves_good_slaves" in info, await _setting(lag, _LAG)
     lag_s = int(lag_text) if lag_text.isdecimal() else None
+    to_write_text = await _setting(to_write, _TO_WRITE)
     product = next((name for name in _OTHER_PRODUCTS if f"{name}_version" in info), "redis")
     version = info.get(f"{product}_version", "").removeprefix("df-")
     return ServerFacts(
@@ -81,6 +86,7 @@ async def preflight(connection: StoreConnection) -> ServerFacts:
         needs_replicas=needs_replicas,
         connections_max=int(info.get("maxclients", 0)),
         lag_s=lag_s if needs_replicas else 0,
+        replicas_to_write=int(to_write_text) if needs_replicas and to_write_text.isdecimal() else 0,
     )
 
 
@@ -104,9 +110,41 @@ async def _setting(reply: Awaitable[dict[str, str] | list[str]], name: str) -> s
     return config.get(name, "") if isinstance(config, dict) else ""
 
 
+def _replicas_for_majority(facts: ServerFacts) -> int:
+    """Return how many replicas a primary needs to be with more than half of the servers."""
+    return (facts.connected_replicas + 1) // 2
+
+
+def _minority(facts: ServerFacts) -> list[ServerProblem]:
+    """Warn if a primary accepts writes while it is cut off with a minority of the servers."""
+    needed = _replicas_for_majority(facts)
+    if not 0 < facts.replicas_to_write < needed:
+        return []
+    text = (
+        f"the server still accepts writes when it is cut off together with"
+        f" {facts.replicas_to_write} of its {facts.connected_replicas} replicas. The others can"
+        " replace it, which loses those writes, and two masters can run the same job"
+    )
+    hint = f"set {_TO_WRITE} {needed} on the primary and its replicas"
+    return [ServerProblem("warning", text, hint)]
+
+
+def _lock_eviction(facts: ServerFacts) -> list[ServerProblem]:
+    """Warn if a full server evicts keys that expire, because the master's lock is one of them."""
+    if not (facts.maxmemory_bytes > 0 and facts.maxmemory_policy.startswith("volatile-")):
+        return []
+    text = (
+        f"the server can evict the master's lock when its memory is full"
+        f" ({facts.maxmemory_policy}). No data is lost, but master jobs and hooks are interrupted"
+    )
+    hint = "set maxmemory-policy noeviction, and keep caches on another server"
+    return [ServerProblem("warning", text, hint)]
+
+
 def _isolation(facts: ServerFacts, down_after_s: float) -> list[ServerProblem]:
     """Warn if a primary that is cut off can go on beside its successor (R21)."""
-    hint = f"set min-replicas-to-write 1 and {_LAG} {_LAG_S} on the primary and its replicas"
+    needed = _replicas_for_majority(facts)
+    hint = f"set {_TO_WRITE} {needed} and {_LAG} {_LAG_S} on the primary and its replicas"
     text = "the server still accepts writes when it is cut off from its replicas"
     if not facts.needs_replicas:
         text += f" (min-replicas-to-write or {_LAG} is 0)"
@@ -142,7 +180,7 @@ def silent_losses(facts: ServerFacts, down_after_s: float = inf) -> list[ServerP
                 "use 6.2.7 or newer",
             )
         )
-    # Of the cluster's keys, only the master's lock expires, and its loss just causes an election.
+    # No key with data expires, so the `volatile-*` policies lose none; see `_lock_eviction`.
     spares_data = facts.maxmemory_policy.partition("-")[0] in ("", "noeviction", "volatile")
     if facts.maxmemory_bytes > 0 and not spares_data:  # mutant: eviction
         losses.append(
@@ -171,7 +209,7 @@ def problems(facts: ServerFacts, down_after_s: float = inf) -> list[ServerProble
                 "give the URL of the primary, or of its Sentinels",
             )
         )
-    flaws += silent_losses(facts, down_after_s)
+    flaws += silent_losses(facts, down_after_s) + _minority(facts) + _lock_eviction(facts)
     if facts.appendonly is False:  # mutant: no log
         flaws.append(
             ServerProblem(
