@@ -487,7 +487,8 @@ def systemctl(tmp_path, monkeypatch):
         f"  test -e {tmp_path}/fails && echo failed > {tmp_path}/state; test $now = active;;\n"
         f"show*) cat {tmp_path}/loaded;;\n"
         f"daemon-reload) test ! -e {tmp_path}/forbids;;\n"
-        f"*start*) echo active > {tmp_path}/state;;\nesac\n"
+        f"reset-failed*) test ! -e {tmp_path}/forbids && rm -f {tmp_path}/limit;;\n"
+        f"*start*) test ! -e {tmp_path}/limit && echo active > {tmp_path}/state;;\nesac\n"
     )
     program.chmod(0o700)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
@@ -501,10 +502,22 @@ async def test_a_unit_is_stopped_started_and_looked_at(systemctl):
     with pytest.raises(ConfigError, match=r"is-active myapp\.service failed .*: inactive"):
         await unit.verify(context("verify"))
     await unit.restart(context("restart"))
-    assert systemctl()[1:] == ["daemon-reload", "stop myapp.service", "start myapp.service"]
+    assert systemctl()[1:] == [
+        "daemon-reload",
+        "stop myapp.service",
+        "reset-failed myapp.service",
+        "start myapp.service",
+    ]
     assert await unit.verify(context("verify")) == "myapp.service is active"
     assert unit.is_done(context("restart")) is False
     assert list(with_commands({"systemd": unit}, {}, 60.0)) == ["prepare", "restart", "verify"]
+
+
+@pytest.mark.asyncio
+async def test_a_unit_that_has_reached_its_start_limit_is_started(systemctl, tmp_path):
+    (tmp_path / "limit").touch()
+    await Systemd({"unit": "myapp.service"}).restart(context("restart"))
+    assert (tmp_path / "state").read_text() == "active\n"
 
 
 @pytest.mark.asyncio

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS
@@ -69,6 +70,10 @@ class Systemd:
         """
         await self._reload()
         await self._run("stop", self._unit)
+        # A release that crashes in a loop uses up the unit's start limit, which would refuse the
+        # rollback. Newer versions of systemd keep that count across a reload (their PR 30024).
+        with suppress(ConfigError):  # the unit may be unloaded, or this user may lack the right
+            await self._run("reset-failed", self._unit)
         await self._run("start", self._unit)
         return f"{self._unit} was started"
 
