@@ -6,10 +6,11 @@ from random import Random
 import msgspec
 import pytest
 
-from peerupgrade import Probing
+from peerupgrade import ConfigError, Probing, Settings
+from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.rollout_options import Strategy
-from peerupgrade.core.rollout.commands import StartRollout
+from peerupgrade.core.rollout.commands import PauseRollout, StartRollout
 
 MARK = "Odd"
 PIECES = ["\udcfc", "\ud83d", "\0", "\x1b[2J", "\x9b", "\r\n", "%s", "{", "ü", "\U0001f600", " "]
@@ -127,3 +128,40 @@ async def test_the_name_of_an_operation_that_holds_back_the_upgrade(cluster, tex
         node.installed_changed("2.0")
         await asyncio.sleep(10)
         await assert_unharmed(node, caplog)
+
+
+@pytest.mark.parametrize("text", TEXTS)
+async def test_what_a_step_waits_for(cluster, text, caplog):
+    async def wait(turn):
+        turn.report_wait(f"{MARK} {TEXTS[text]}")
+        await asyncio.sleep(60)
+
+    node = await started(cluster)
+    step(node, wait)
+    await upgrade(cluster, node)
+    await assert_unharmed(node, caplog)
+
+
+@pytest.mark.parametrize("text", TEXTS)
+async def test_the_reasons_of_an_operator(cluster, text, caplog):
+    node, reason = await started(cluster), f"{MARK} {TEXTS[text]}"
+    await node.operations.submit(SetHold("ann", reason))
+    await node.operations.run_command(StartRollout(node.scheme.parse("2.0"), "ann", reason))
+    await node.operations.run_command(PauseRollout("ann", reason))
+    await cluster.advance(seconds=20)
+    assert node.operating == "1.0"
+    assert "internal error" not in caplog.text
+
+
+@pytest.mark.parametrize("text", [*TEXTS.values(), "\0\x1b[2J\x9b\r\n"], ids=[*TEXTS, "controls"])
+async def test_a_label_is_refused_at_once_or_does_no_harm(cluster, text, caplog):
+    shown = {"labels": {text: text}, "zone": text, "build": text}
+    try:
+        Settings(name="a", installed="1.0", **shown)
+    except ConfigError:
+        return
+    node = await cluster.start("a", "1.0", **shown)
+    await cluster.advance(seconds=20)
+    assert (await node.operations.report()).snapshot.members.keys() == {"a"}
+    assert node.operating == "1.0"
+    assert "internal error" not in caplog.text

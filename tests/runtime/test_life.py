@@ -65,6 +65,25 @@ def test_a_cancelled_task_can_still_write(cluster, by_program):
     assert (len(saved), cluster.store.state.members) == (1, {})
 
 
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_a_cancelled_stop_leaves_unless_an_operation_goes_on(cluster, is_busy):
+    witness, node = await cluster.start("a", "1.0"), await cluster.start("b", "1.0")
+
+    async def operate():
+        async with node.guard():
+            await asyncio.sleep(60 if is_busy else 0.7)
+
+    operation = asyncio.create_task(operate())
+    await asyncio.sleep(0.1)
+    stop = asyncio.create_task(node.stop(leave=True))
+    await asyncio.sleep(0.1)
+    stop.cancel()
+    await asyncio.wait([stop], timeout=3)  # on the virtual clock
+    assert stop.cancelled()
+    assert ("b" in (await witness.operations.report()).snapshot.members) == is_busy
+    await operation
+
+
 async def test_a_node_goes_on_after_its_program_has_cancelled_all_other_tasks(cluster):
     checks, before = [], asyncio.all_tasks()
 
