@@ -201,14 +201,17 @@ def drained_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return a blocker for each member that is still drained after its upgrade.
 
     A member that has returned without passing its verify step gets one, too. Both can outlast the
-    rollout.
+    rollout. A member below the acting version gets none, because no repair of its program would let
+    it serve, and another blocker says which release it needs.
     """
+    acting = snapshot.record.acting if snapshot.record is not None else None
     drained = groups.names_where(snapshot, is_drained) - names_in_turn(snapshot)
     not_back = {member.id for member in members_not_back(snapshot)}
     unverified = groups.names_where(snapshot, has_failed_verify) - names_in_turn(snapshot)
     return [
         reasons.drained(member, in_rollback=member.id in not_back)
         for member in groups.by_name(snapshot, drained)
+        if member.id in not_back or acting is None or member.installed >= acting
     ] + [
         reasons.verify_failed(member, in_rollout=has_rollout(snapshot))
         for member in groups.by_name(snapshot, unverified)
@@ -347,7 +350,9 @@ def _unreachable_after(
     }
     for member in _failing_after_upgrade(snapshot, rollout, liveness):
         is_explained = member.id in blamed_members(snapshot) or not is_healthy(member.health)
-        if pause is not None and member.id == pause.by and not is_explained:
+        # A single failed probe puts a member in doubt, but is no failure yet.
+        is_unreachable = member.id in why_failed and not is_explained
+        if pause is not None and member.id == pause.by and is_unreachable:
             yield reasons.unreachable_after(member, why_failed[member.id], rollout)
 
 

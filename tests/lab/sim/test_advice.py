@@ -76,6 +76,8 @@ def test_each_check_fails_without_its_rule(
         pytest.param(115300193, id="an operator has interrupted the restart of an embedded node"),
         pytest.param(115300324, id="a host fails, and nothing has shown that"),
         pytest.param(115300379, id="the next release does not support the acting version"),
+        pytest.param(120000080, id="a drained node is below the acting version"),
+        pytest.param(120000260, id="the node that has paused a rollout fails one more probe"),
     ],
 )
 def test_advice_that_once_led_nowhere(seed):
