@@ -529,15 +529,15 @@ class Node(OldNode):
         return callback
 
     def while_master(self, job: _MasterJob) -> _MasterJob:
-        """Decorator: run `await job(epoch)` while this node is the master.
+        """Decorator: run `await job(epoch)` on one node at a time, the master if it has the job.
 
-        The job begins after the application's startup. It is cancelled before another master can
-        begin, and before this node is drained, set away or stopped. If it fails, that is logged,
-        and it runs again after a pause. If it returns, the next master runs it again. A master
-        that lacks the job, or on which it keeps failing, hands its role to a node that has it.
+        The job begins after the application's startup. It is cancelled before another node can
+        begin it, and before this node is drained, set away or stopped. If it fails, that is logged,
+        and it runs again after a pause, or on another node. If it returns, it runs again after the
+        next election.
 
         A process that is frozen or blocks its event loop cannot cancel the job in time. `epoch` is
-        higher for each new master, so a database can use it to refuse the writes of an earlier one.
+        higher on each new node, so a database can use it to refuse the writes of an earlier one.
 
         Raises:
             ConfigError: The job is not an `async def` with one argument, or its name is taken.

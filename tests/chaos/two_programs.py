@@ -40,7 +40,7 @@ class Nodes:
         self.children, self.starts, self._numbers = {}, {}, count(1)
 
     async def start(self, name, installed, *, hook_s=0, packages=_ROOT):
-        """Start a program with the peerupgrade in `packages`, and wait until it serves."""
+        """Start a program with the peerupgrade in `packages`; return its release once it serves."""
         settings = {"name": name, "cluster": CLUSTER, "installed": installed, "store": self._url}
         settings |= {"state_dir": str(self.directory / name), "on_stop": "stay"}
         start = self.starts[name] = next(self._numbers)
@@ -51,7 +51,9 @@ class Nodes:
         path = os.pathsep.join(map(str, (packages, _ROOT)))
         await child.launch_worker(argv, env=os.environ | {"PYTHONPATH": path})
         async with asyncio.timeout(_PATIENCE_S):
-            assert await child.receive(), f"{name} has not started"
+            said = await child.receive()
+        assert said, f"{name} has not started"
+        return said["release"]
 
     async def stop(self, name):
         self.children[name].process.stdin.close()

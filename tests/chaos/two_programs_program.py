@@ -42,7 +42,7 @@ async def main(settings, journal, program, hook_s):
     register(node, journal, program, hook_s)
     with journal.noting_stalls():
         async with node:
-            print(json.dumps({"serves": True}), flush=True)
+            print(json.dumps({"release": peerupgrade.__version__}), flush=True)
             await asyncio.to_thread(sys.stdin.read)
 
 

@@ -118,8 +118,11 @@ class MasterJobs:
         term = master.epoch if master.snapshot is not None else 0
         if term != self.offers.epoch:
             self.offers = self.offers.begin(term, master.snapshot)
-        offers, kept = list[Effect](), {*own, *self.running}
+        offers: list[Effect] = []
         if term:
+            # A master that cannot run its own jobs hands its role over, unless a hook keeps it.
+            has_hook = master.hooks.is_running or bool(master.hooks.failure)
+            kept = {*(own if has_hook else membership.process.jobs), *self.running}
             offers = self.offers.reconcile(
                 now, mastership.token, master.job_plan, kept, may_add=now >= safe_s
             )

@@ -114,7 +114,7 @@ def test_a_single_program_needs_no_job_locks():
     cluster.upgrade("web")
     cluster.settle()
     assert cluster.holder is cluster.master
-    assert not [one for one in cluster.world.requests if isinstance(one, HoldJob)]
+    assert not cluster.world.requests
 
 
 def test_the_jobs_of_all_programs_run():
