@@ -192,3 +192,13 @@ def is_below_acting(record: ClusterRecord, member: Member) -> bool:
     """True if a member is on standby, because its release is older than the acting version."""
     older = record.acting is not None and member.installed < record.acting
     return older and member.membership is MembershipState.STANDBY
+
+
+def needs_release(record: ClusterRecord, member: Member) -> bool:
+    """True if a member cannot serve until it gets a release, so that a turn costs nothing.
+
+    A late host that has begun to catch up is away, and may report the acting version already. If it
+    keeps failing with that release, only a rollout of another one can help it (R84).
+    """
+    is_late = member.turn_progress is not None and member.turn_progress.catches_up
+    return is_late or is_below_acting(record, member)  # mutant: R84 stuck

@@ -158,7 +158,7 @@ class NodeUpgrade:
         was_returning = progress is not None and progress.step is TurnStep.RETURN
         if was_returning and following.step is TurnStep.LEAVE:
             Session(self.membership).stay_away()  # mutant: R40 late
-        if row.then in (moves.begin, moves.catch_up):
+        if row.then in (moves.begin, moves.catch_up, moves.follow_order):
             return [_beginning(following), *self._save(following)]
         if row.then in _TURNS_AROUND:
             return [_turning_around(following), *self._save(following)]

@@ -22,7 +22,7 @@ from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
     has_rollout,
-    is_below_acting,
+    needs_release,
     once_for_each,
 )
 from peerupgrade.core.rollout.budget import (
@@ -126,7 +126,7 @@ def _budget_kind(record: RolloutRecord, member: Member) -> tuple[bool, bool, boo
     """
     rolls_back = is_rolling_back(record.rollout, member)
     fails = goes_back(record.rollout, member) and fails_requests(member)
-    return rolls_back, is_broken(member), fails, is_below_acting(record, member)
+    return rolls_back, is_broken(member), fails, needs_release(record, member)
 
 
 def _goes_alone(record: ClusterRecord, member: Member) -> bool:
@@ -240,7 +240,7 @@ def _most_urgent_first(
         ranks.insert(0, next_repairs(snapshot, liveness))  # mutant: R64 loop
         # A member that is too old to operate uses up the budget until it has had its turn.
         ranks.append(
-            groups.names_where(snapshot, is_below_acting, groups.record_without_turns(snapshot))
+            groups.names_where(snapshot, needs_release, groups.record_without_turns(snapshot))
         )
         return _by_rank(snapshot, awaiting_repair(snapshot), *ranks, pending_names(snapshot))
     if not upgrades_allowed:
@@ -276,7 +276,7 @@ def _can_be_upgraded(record: RolloutRecord, member: Member, now_ms: int) -> bool
         return True
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
     # mutant: health before
-    return not is_in_doubt(member) or does_not_recover or is_below_acting(record, member)
+    return not is_in_doubt(member) or does_not_recover or needs_release(record, member)
 
 
 def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:

@@ -32,7 +32,7 @@ from peerupgrade.core.model.service import is_unconfirmed, serves_nobody
 from peerupgrade.core.model.snapshot import (
     RolloutSnapshot,
     Snapshot,
-    is_below_acting,
+    needs_release,
     once_for_each,
 )
 from peerupgrade.core.model.versions import Version
@@ -109,7 +109,7 @@ def due_to_prepare(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[s
 
 
 def _is_up(record: ClusterRecord, member: Member) -> bool:
-    return not is_unconfirmed(record, member) or is_below_acting(record, member)  # mutant: R31t
+    return not is_unconfirmed(record, member) or needs_release(record, member)  # mutant: R31t
 
 
 def is_available(record: ClusterRecord, member: Member, liveness: Liveness) -> bool:

@@ -99,6 +99,15 @@ def catch_up(facts: Facts) -> TurnProgress:
     )
 
 
+def follow_order(facts: Facts) -> TurnProgress:
+    """Stop catching up after a failure, and begin the turn that the master has given.
+
+    The node is drained already. Beginning after that step keeps a partial install in sight (R66).
+    """
+    is_half = facts.is_partly_installed
+    return replace(begin(facts), step=TurnStep.LEAVE, replaces_half=is_half, may_return=False)
+
+
 def end_at_once(facts: Facts) -> TurnProgress:
     """End the new turn without running a step. A node that was drained stays so."""
     progress = replace(begin(facts), note="", skipped_prepare=False, may_return=False)

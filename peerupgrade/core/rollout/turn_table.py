@@ -138,6 +138,10 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             "The operator has done it."),
 
         # --- a failure while catching up, for which nobody orders a retry (R84) ---
+        Row({Phase.STOPPED}, lambda f: f.has_new_turn and not f.is_hearsay,
+            moves.follow_order,
+            "The release of the rollout may work where the last good one does not.",
+            {Course.CATCH_UP}),
         Row({Phase.STOPPED}, lambda f: f.step in (TurnStep.RETURN, TurnStep.UNDRAIN),
             moves.end_drained,
             "The node has the release. It gets work by itself once its program is healthy.",
@@ -145,8 +149,10 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
         Row({Phase.STOPPED}, lambda f: not f.may_go_on_catching_up, moves.give_up,
             "An operator has taken over.",
             {Course.CATCH_UP}),
-        Row({Phase.STOPPED}, lambda f: not f.is_wait_over, Action.BACK_OFF,
-            "Many late hosts must not overload a source that is failing already.",
+        Row({Phase.STOPPED}, lambda f: not f.is_wait_over and f.installed <= f.progress.version,
+            Action.BACK_OFF,
+            "Many late hosts must not overload a source that is failing already. A newer release"
+            " has been installed by hand, and need not wait.",
             {Course.CATCH_UP}),
         Row({Phase.STOPPED}, lambda f: f.catch_up_release, moves.catch_up,
             "The pause is over. The last good release may be another one by now.",

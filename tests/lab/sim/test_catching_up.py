@@ -212,3 +212,34 @@ def test_it_survives_a_fault_at_any_step(step, fault):
     assert story.at(step) is late
     story.crash(late) if fault == "power cut" else story.restart_store()
     assert catches_up(story, NEW)
+
+
+def stuck_at(step, monkeypatch, **config):
+    """Return a cluster whose late host fails at a step, each time that it tries the new release."""
+    story, run = upgraded(**config), RecordingHosts._run
+    failing = (LATE, step, story.world.versions[NEW])
+
+    def run_or_fail(world, machine, work):
+        return (machine.name, work.step, work.version) != failing and run(world, machine, work)
+
+    monkeypatch.setattr(RecordingHosts, "_run", run_or_fail)
+    late = story.add(LATE, OLD)
+    assert not catches_up(story, NEW)
+    return story, late
+
+
+@pytest.mark.parametrize("takes_over", [False, True])
+@pytest.mark.parametrize("step", [TurnStep.DRAIN, INSTALL, TurnStep.RESTART, TurnStep.VERIFY])
+@pytest.mark.parametrize("remedy", ["hotfix", "rollback", "by hand"])
+def test_a_host_that_keeps_failing_gets_the_next_release(step, remedy, takes_over, monkeypatch):
+    story, late = stuck_at(step, monkeypatch, takes_over=takes_over, writes=False)
+    if remedy == "hotfix":
+        story.start(FIXED)
+        assert story.ends_with(FIXED)
+    elif remedy == "rollback":
+        story.order(StartDowngrade(story.world.versions[OLD], OPERATOR))
+        assert story.ends_with(OLD)
+    else:
+        story.world.published = FIXED
+        story.world.install_by_hand(late, "2.1")
+        assert story.until(lambda: story.serving().get(LATE) == FIXED, 15.0)
