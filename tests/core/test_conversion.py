@@ -232,6 +232,8 @@ def test_an_older_program_cannot_know_the_newest_format():
     shown = replace(shown, members={**shown.members, "b": older})
     assert decide(shown, "notes", data_durable=True) is None
     assert ("no_codec", "notes") in blocked(shown)
+    ways = [way for one in all_blockers(shown, shown.now_ms) for way in one.ways]
+    assert "data delete" not in [way.act for way in ways]  # the older program still uses them
 
 
 def test_an_empty_collection_is_no_blocker():

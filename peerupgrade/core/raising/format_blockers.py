@@ -102,4 +102,5 @@ def codec_blockers(snapshot: Snapshot, collection: CollectionProgress) -> list[B
         return [data.no_converter(stored, "", record) for stored in owed]
     if record.downgrades and newer == own:  # mutant: R89 hotfix
         return []
-    return [data.no_codec(collection, record)]
+    is_in_use = bool(declared_formats(snapshot.members.values(), name))
+    return [data.no_codec(collection, record, is_in_use=is_in_use)]

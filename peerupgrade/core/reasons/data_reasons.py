@@ -164,8 +164,13 @@ def _bar(share: float) -> str:
 
 
 @reason("Start a program that has its formats, or use `peerupgrade data delete`.")
-def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
-    """No member can convert a collection."""
+def no_codec(
+    collection: CollectionProgress, record: ClusterRecord, *, is_in_use: bool = False
+) -> Blocker:
+    """No member can convert a collection.
+
+    `is_in_use` says that a member with an older release has it, so that it is not to be deleted.
+    """
     return Blocker(
         no_codec.code,
         collection.collection,
@@ -178,7 +183,7 @@ def no_codec(collection: CollectionProgress, record: ClusterRecord) -> Blocker:
                 words=f"start a program that registers the collection {collection.collection!r},"
                 f" in version {record.acting} or newer"
             ),
-            _delete(collection.collection),
+            *(() if is_in_use else (_delete(collection.collection),)),
         ),
     )
 
