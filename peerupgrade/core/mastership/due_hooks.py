@@ -30,6 +30,7 @@ class DueHooks:
     available: Mapping[str, frozenset[Version]] = field(default_factory=dict)
     failure: str = ""  # why the last run failed
     needs_other_master: bool = False  # only other members have the hooks that are due
+    others: frozenset[str] = frozenset()  # those members
     finished: Job | None = None
     _running: Job | None = None
     _part: Job | None = None  # what it has last taken on of the upgrade's hooks
@@ -99,7 +100,7 @@ class DueHooks:
         # This node's hooks may remove what the migration of another program needs.
         # mutant: R86 first
         if awaited and not (own and own[0].migration.version == awaited[0].migration.version):
-            self.needs_other_master = True
+            self.needs_other_master, self.others = True, runners(snapshot, awaited[0].migration)
             return None
         if job is not None and wanted and job != self.finished:
             if job.phase is HookPhase.BEFORE and are_hooks_blocked(snapshot, now_ms):
@@ -107,9 +108,9 @@ class DueHooks:
             if part := runnable_part(snapshot, job, self.available):
                 self._part = part
                 return part
-            able = set(members_with_hooks(snapshot))
+            able = frozenset(members_with_hooks(snapshot))
             if able and (not own or able & runners(snapshot, own[0].migration)):
-                self.needs_other_master = True
+                self.needs_other_master, self.others = True, able
                 return None
         return job_for(record, own) if own else None
 

@@ -40,7 +40,7 @@ from peerupgrade.core.mastership.master_states import (
 from peerupgrade.core.mastership.observers import may_elect_observer
 from peerupgrade.core.mastership.pauses import PAUSE_S, RETRY_S, Pauses, Quarantine
 from peerupgrade.core.mastership.store_copy import StoreCopy
-from peerupgrade.core.mastership.successor import successor_for_jobs
+from peerupgrade.core.mastership.successor import living_one, successor_for_jobs
 from peerupgrade.core.messages.broadcasts import (
     FloorAcknowledged,
     MasterHeartbeat,
@@ -128,7 +128,7 @@ class Master:
     state: State = State.OFF
     epoch: int = 0  # the number of this term, or 0 in the state OFF
     must_hand_over: bool = False  # a rollout is about to take this node down
-    successor: str = ""  # a member that would run more of the master jobs
+    successor: str = ""  # a member with more of the master jobs, or with the due hooks
     job_plan: JobPlan = NO_JOBS
     known: StoreCopy = field(default_factory=StoreCopy)
     pauses: Pauses = field(default_factory=Pauses)
@@ -475,6 +475,11 @@ class Master:
             has_doubts = has_rollout(snapshot) and bool(liveness.names(Verdict.SUSPECTED))
             return self._read(now, calls_roll=has_doubts and attendance.needs_call(now, snapshot))
         hooks = self.hooks.reconcile(snapshot, now_ms, self.epoch, self._token)
+        # Every handover interrupts the jobs. Without a named successor, the other members would
+        # pass the role around for as long as the one with the hooks is dead.
+        if self.hooks.needs_other_master and self.job_plan is not NO_JOBS:  # mutant: R91 dead
+            self.hooks.needs_other_master = False
+            self.successor = living_one(snapshot, self.hooks.others, liveness)
         return hooks + self._wait(now, snapshot)
 
     def _read(self, now: float, *, calls_roll: bool = False) -> list[Effect]:

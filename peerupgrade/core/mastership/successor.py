@@ -50,9 +50,15 @@ def successor_for_jobs(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> s
         able = set(runners(snapshot, awaited[0].migration))
     for names in better:
         free = (names & able if able else names) - going_down
-        if alive := sorted(filter(liveness.is_alive, free)):
-            return alive[snapshot.record.epoch % len(alive)]  # another one, if the last has failed
+        if successor := living_one(snapshot, free, liveness):
+            return successor
     return ""
+
+
+def living_one(snapshot: Snapshot, names: AbstractSet[str], liveness: Liveness) -> str:
+    """Choose one of these members that is alive, or return "". The choice varies with the term."""
+    alive = sorted(filter(liveness.is_alive, names))
+    return alive[snapshot.record.epoch % len(alive)] if alive and snapshot.record else ""
 
 
 def outranks(member: Member, master: Member) -> bool:

@@ -97,6 +97,7 @@ MUTANTS = [
     Mutant("R90 renamed", "a renamed job runs beside its former self", "True"),
     Mutant("R90 remembered", "the job of a program that is behind stops", "set()"),
     Mutant("R91", "the hook of a second program is skipped", part="has_open"),
+    Mutant("R91 dead", "no job runs while the only member with the hooks is dead", "False"),
     Mutant("R91 order", "hooks run out of order", "max(self.versions, default=None)"),
     Mutant(
         "R91 renamed", "a renamed hook runs twice", "open_hooks = frozenset(unfinished)", whole=True

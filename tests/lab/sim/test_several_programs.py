@@ -141,6 +141,15 @@ def test_a_job_goes_on_beside_the_hook_of_another_program(phase, trouble):
     assert cluster.holder is cluster.master
 
 
+def test_the_jobs_go_on_while_the_only_node_with_the_hook_is_dead():
+    cluster = Cluster(program("web", migrations=("2.0",)), program("worker", JOB), worker=3)
+    cluster.world.kill(cluster.begin_slow_hook(10.0))
+    cluster.run(30.0)
+    starts = cluster.world.jobs.starts
+    cluster.run(60.0)
+    assert (cluster.placed, cluster.world.jobs.starts) == ({JOB: "worker"}, starts)
+
+
 @pytest.mark.parametrize("ending_s", [0.4, 8.0])
 def test_a_job_ends_before_another_node_takes_its_lock(ending_s):
     cluster = web_and_workers()

@@ -204,7 +204,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Master._calls, Master._ahead, Master._own_slots, StoreState.ahead,
         ConversionWatch._scope, ConversionWatch._scanned, ConversionWatch._confirming,
         ConversionWatch._confirmed, DueHooks.available, DueHooks.failure,
-        DueHooks._part,
+        DueHooks._part, DueHooks.others,
     ),
 }  # fmt: skip
 _AMBIGUOUS = {"int", "float", "str", "tuple", "list", "dict", "set", "frozenset", "Mapping"}
