@@ -16,6 +16,7 @@ from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.clock_steps import ClockSteps
 from peerupgrade.lab.sim.deploys import Deploys
 from peerupgrade.lab.sim.finishing import help_out
 from peerupgrade.lab.sim.formats.story import draw_story
@@ -101,6 +102,7 @@ _WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
     "awkward": Awkward,
     "formats": draw_story,
     "programs": several_programs.draw_story,
+    "clock": ClockSteps,
 }
 
 

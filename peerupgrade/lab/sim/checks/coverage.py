@@ -231,6 +231,13 @@ INVARIANTS: Mapping[str, str] = {
         "The older release serves before its records are converted back, or that conversion or its"
         " abort does not end."
     ),
+    "S80 a step of the store's clock prolongs no wait": (
+        "After a step of the store's clock, a master, a program, a job or an upgrade is not back"
+        " within the times that the settings give."
+    ),
+    "S81 a step of the store's clock shortens no wait": (
+        "A step of the store's clock ends a bake time, a probation or a soak time early."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # The rule that kept a node out, and the invariant that would have broken without it.
