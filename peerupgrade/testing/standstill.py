@@ -126,7 +126,7 @@ def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
     record = state.record
     if record is None:
         return False
-    ends_ms = [state.quarantine_until_ms]
+    ends_ms = [state.quarantine_ends_ms]
     ends_ms += [record.bake.ends_at_ms] if record.bake is not None else []
     ends_ms += [record.hold.until_ms] if record.hold is not None else []
     return max(ends_ms) > state.now_ms or any(blocker.code in _END_BY_TIME for blocker in blockers)

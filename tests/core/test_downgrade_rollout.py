@@ -47,7 +47,7 @@ def test_only_the_rollout_begins_if_the_acting_version_is_low_enough():
     begun = apply_command(view("1.0"), BACK)
     assert (begun.rollout.version, begun.rollout.downgrade) == (V("1.0"), True)
     shown = view("1.0", rollout=begun.rollout)
-    assert next_decision(shown, 1, MasterKnowledge()) is None, "no raise"
+    assert next_decision(shown, shown.now_ms, MasterKnowledge()) is None, "no raise"
     raising = view("1.0", rollout=begun.rollout, floor=V("2.0"))
     assert next_decision(raising, 1, MasterKnowledge()).record.floor == V("1.0")
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from peerupgrade.adapters.memory_store.set_back import pull_back_member, pull_back_notes
 from peerupgrade.adapters.memory_store.state import Transaction, snapshot
 from peerupgrade.core.admission import decide_admission, violated_level_rule
 from peerupgrade.core.messages.broadcasts import MemberExcluded
@@ -95,7 +96,8 @@ def init(tx: Transaction, request: Init) -> Reply:
             state.incarnations = tx.skip_forgotten_numbers(state.incarnations, record)
         state.master_token = ""
         state.unverified_identity = tx.identity
-        state.quarantine_until_ms = tx.now_ms + request.quarantine_ms
+        until_ms = tx.now_ms + request.quarantine_ms
+        tx.put_quarantine(until_ms, until_ms)
         tx.write(created, HistoryKind.CREATED, "")
     return tx.view
 
@@ -106,6 +108,8 @@ def admit(tx: Transaction, request: Admit) -> Reply:
     The check and the registration are one transaction, so the acting version cannot rise between
     them (R4).
     """
+    pull_back_notes(tx)
+    pull_back_member(tx, request.id)
     state, record = tx.state, tx.state.record
     # mutant: R16c
     if record is None or not (record.identity == tx.identity or _joins_unverified(tx, request)):
@@ -305,7 +309,7 @@ def report(tx: Transaction, request: Report) -> Reply:
         tx.state.members[request.id] = member  # the master reads these times when it needs them
     else:
         tx.put_member(replace(member, changed_at_ms=tx.now_ms))
-    return Done(tx.view)
+    return Done(tx.view, now_ms=tx.now_ms)
 
 
 def _reported_membership(known: Member, request: Report) -> MembershipState:

@@ -72,8 +72,10 @@ def convert(tx: Transaction, request: Convert) -> Reply:
     converted = sum(
         _write_converted(tx, collection, request.target, result) for result in request.results
     )
+    # The clock may have been set back since another node got its share (R95).
+    until_ms = min(checkpoint.until_ms, tx.now_ms + request.lease_ms)  # mutant: R95 converter
     checkpoint = collection.checkpoint = replace(
-        checkpoint, converted=checkpoint.converted + converted
+        checkpoint, converted=checkpoint.converted + converted, until_ms=until_ms
     )
     origin = request.origin
     mine = checkpoint.converter == origin.id and checkpoint.incarnation == origin.incarnation

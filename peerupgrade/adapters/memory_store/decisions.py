@@ -172,10 +172,19 @@ def commit(tx: Transaction, request: Commit) -> Reply:
         new = replace(new, level_revision=revision)
     if new.floor != record.floor:
         new = replace(new, floor_revision=revision, floor_at_ms=tx.now_ms)
+    _expect_longer(tx, request.clock_step_ms)  # mutant: R96 stopped
     tx.write(new, request.kind, record.master, request.inputs, is_routine=request.is_routine)
     if request.raise_ahead is not None:
         state.ahead = RaiseAhead(commit_after(request, new), tx.now_ms + _AHEAD_MS)
     return Done(tx.view)
+
+
+def _expect_longer(tx: Transaction, step_ms: int) -> None:
+    """Give the stopped nodes back the time that the store's clock has skipped (R96)."""
+    if step_ms:
+        tx.state.stopped = tuple(
+            replace(node, at_ms=min(tx.now_ms, node.at_ms + step_ms)) for node in tx.state.stopped
+        )
 
 
 def acknowledge(state: StoreState, message: FloorAcknowledged, now_ms: int) -> Commit | None:

@@ -13,6 +13,7 @@ from peerupgrade.core.messages.locks import (
     LockReply,
     LockRequest,
     ReleaseLock,
+    ttl_in,
 )
 
 
@@ -31,6 +32,8 @@ def execute_lock(
     match request:
         case AcquireLock(token, ttl_ms):
             if held and lock.token != token:
+                if longest_ms := ttl_in(lock.token):  # mutant: R95 lock
+                    lock.until_ms = min(lock.until_ms, now_ms + longest_ms)
                 return LockReply(False, lock.until_ms - now_ms, lock.epoch), []
             lock.token, lock.until_ms = token, now_ms + ttl_ms
             return LockReply(True, 0, lock.epoch), []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from peerupgrade.adapters.memory_store.set_back import pull_back_member, pull_back_notes
 from peerupgrade.adapters.memory_store.state import Transaction
 from peerupgrade.core.admission import violated_level_rule
 from peerupgrade.core.messages.replies import Attached, Conflict, Refused, Reply, Unverified
@@ -23,6 +24,8 @@ def attach(tx: Transaction, request: Attach) -> Reply:
     store's contents are not trusted until the other members have had time to send their saved
     states, too.
     """
+    pull_back_notes(tx)
+    pull_back_member(tx, request.member.id)
     state, record, persisted = tx.state, tx.state.record, request.persisted_record
     known = state.members.get(request.member.id)
     restores = persisted is not None and (record is None or _is_unformed(record, persisted))

@@ -46,6 +46,7 @@ from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.core.model.record import ClusterRecord, epoch_by_clock
 from peerupgrade.core.model.schemes import latest_scheme
 from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
+from peerupgrade.core.model.store_clock import QuarantineWait, quarantine_end_ms
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reverts import members_listing
 
@@ -208,6 +209,7 @@ class StoreState:
     master_token: str = ""
     unverified_identity: str = ""  # the server process that is in quarantine
     quarantine_until_ms: int = 0
+    quarantine_wait: QuarantineWait | None = None
     unverified_since_ms: int = 0
     history: list[Mapping[str, str]] = field(default_factory=list)
     # The notifications sent, by receiver.
@@ -227,6 +229,11 @@ class StoreState:
     ahead: RaiseAhead | None = None
     offered: OfferJobs | None = None
     job_locks: dict[str, JobLock] = field(default_factory=dict)
+
+    @property
+    def quarantine_ends_ms(self) -> int:
+        """When the latest quarantine ends."""
+        return quarantine_end_ms(self.quarantine_until_ms, self.quarantine_wait)
 
     def incarnation_of(self, node_id: str) -> int:
         """Return a node's incarnation, which its writes must carry, or 0 if it may not write."""
@@ -302,7 +309,7 @@ class Transaction:
     def is_quarantined(self) -> bool:
         """True until an unverified store has given the members time to restore what was lost."""
         began = self.state.unverified_identity == self.identity
-        return not began or self.now_ms < self.state.quarantine_until_ms  # mutant: R16
+        return not began or self.now_ms < self.state.quarantine_ends_ms  # mutant: R16
 
     def write(
         self,
@@ -494,9 +501,16 @@ class Transaction:
         state.incarnations = self.skip_forgotten_numbers(state.incarnations, state.record)
         state.record = replace(state.record, identity="", epoch=epoch)
         state.unverified_identity, state.unverified_since_ms = self.identity, self.now_ms
-        # This time also identifies the quarantine, so it must be unique.
-        state.quarantine_until_ms = max(state.quarantine_until_ms + 1, self.now_ms + quarantine_ms)
+        # The id of a quarantine is its end, unless the clock was set back: ids must rise.
+        until_ms = self.now_ms + quarantine_ms
+        id_ = max(state.quarantine_until_ms + 1, until_ms)
+        self.put_quarantine(id_, max(state.quarantine_ends_ms + 1, until_ms))  # mutant: R95 again
         self.broadcasts.append(StoreUnverified())
+
+    def put_quarantine(self, id_: int, until_ms: int) -> None:
+        """Store the id and the end of a quarantine that begins now."""
+        self.state.quarantine_until_ms = id_
+        self.state.quarantine_wait = QuarantineWait(id_, until_ms, until_ms - self.now_ms)
 
 
 def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
@@ -508,6 +522,7 @@ def snapshot(state: StoreState, now_ms: int, identity: str) -> Snapshot:
         now_ms=now_ms,
         identity=identity,
         quarantine_until_ms=state.quarantine_until_ms,
+        quarantine_wait=state.quarantine_wait,
         unverified_since_ms=state.unverified_since_ms,
         is_change_unnoticed=state.record is not None
         and identity not in (state.record.identity, state.unverified_identity),

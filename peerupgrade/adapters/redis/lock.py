@@ -255,7 +255,8 @@ def _wait_before_voting_s(facts: ServerFacts, ttl_s: float) -> float:
     """
     if facts.uptime_s is None or (facts.appendonly and facts.appendfsync == "always"):
         return 0.0
-    return max(0.0, ttl_s + _UPTIME_ERROR_S - facts.uptime_s)
+    uptime_s = max(0, facts.uptime_s)  # it is negative if the clock was set back since the start
+    return max(0.0, ttl_s + _UPTIME_ERROR_S - uptime_s)
 
 
 async def _close(voter: asyncio.Task[_Voter]) -> None:

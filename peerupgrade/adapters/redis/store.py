@@ -117,6 +117,7 @@ from peerupgrade.core.model.member import (
 )
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import RefusedCommit, RefusedRelease, Snapshot
+from peerupgrade.core.model.store_clock import QuarantineWait
 from peerupgrade.errors import DataError, PeerUpgradeError, UnavailableError
 
 _T = TypeVar("_T")
@@ -143,10 +144,10 @@ _NAMES: Mapping[type[Request], str] = {
 _DOING = {kind: name.replace("_", " ") for kind, name in _NAMES.items()}
 _PARTS: Mapping[type[Request], tuple[str, ...]] = {
     **dict.fromkeys(_DATA_REQUESTS, ("_data",)),
-    ReadSnapshot: ("_data", "_ordered_hooks", "_current_hooks"),
+    ReadSnapshot: ("_data", "_ordered_hooks", "_current_hooks", "_set_back"),
     SaveHook: ("_ordered_hooks",),
-    Admit: ("_crashes", "_reverts", "_stopped"),
-    Attach: ("_reverts",),
+    Admit: ("_set_back", "_crashes", "_reverts", "_stopped"),
+    Attach: ("_set_back", "_reverts"),
     OfferJobs: ("_job_locks",),
     HoldJob: ("_job_locks",),
     Leave: ("_crashes", "_stopped"),
@@ -496,6 +497,8 @@ def _read_reply(raw: Sequence[Any], view: View) -> Reply:
 def _read_numbers(status: str, *rest: str, view: View) -> Reply:
     numbers = [int(text or 0) for text in rest]
     match status:
+        case "reported":
+            return Done(view, now_ms=numbers[0])
         case "member":
             return MemberRead(numbers[0], numbers[1], view)
         case "job_held":
@@ -558,6 +561,7 @@ def _snapshot(
         now_ms=int(now_ms),
         identity=view.identity,
         quarantine_until_ms=_number(fields, "_quarantine_until_ms"),
+        quarantine_wait=_noted(fields, "_quarantine_wait", QuarantineWait),
         unverified_since_ms=_number(fields, "_unverified_since_ms"),
         is_change_unnoticed=view.record is not None and not view.takes_check_ins,
         excluded={

@@ -27,6 +27,7 @@ _WITH_REASON = {
         "The store has lost the record of finished migrations. See `peerupgrade why`, and decide"
         " whether they run again"
     ),
+    DecisionKind.CLOCK_STEPPED: "The store's clock was set, so running waits were moved with it",
     DecisionKind.AWAITING: "The raise waits up to five minutes for stopped nodes to return",
     DecisionKind.DOWNGRADE_REFUSED: "The requested downgrade is not possible",
     DecisionKind.ROLLOUT_ADJUSTED: "The rollout has changed its plan",

@@ -32,7 +32,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     is when this master first read the store, or noticed a jump of that clock.
     """
     record = snapshot.record
-    moments = [snapshot.quarantine_until_ms, soaks_until_ms(snapshot)]
+    moments = [snapshot.quarantine_ends_ms, soaks_until_ms(snapshot)]
     moments.append(witnesses_heard_at_ms(snapshot))
     moments += [node.expected_until_ms for node in awaited_nodes(snapshot, now_ms)]
     moments += exclusion_times_ms(snapshot, since_ms)

@@ -42,6 +42,7 @@ from peerupgrade.core.messages.locks import (
     LockReply,
     LockRequest,
     ReleaseLock,
+    lock_token,
 )
 from peerupgrade.core.messages.replies import Claimed, Reply
 from peerupgrade.core.messages.requests import Claim
@@ -199,7 +200,7 @@ class Mastership:
         if self.phase is not ElectionPhase.WAITING or not self.eligible:
             return []
         self.phase = ElectionPhase.ACQUIRING
-        self.token = f"{self.rng.getrandbits(128):032x}"
+        self.token = lock_token(self.rng.getrandbits(128), self._ttl_ms)
         self._started_s = now
         return self._call_all(AcquireLock(self.token, self._ttl_ms))
 
@@ -353,6 +354,8 @@ class Mastership:
         wait_ms = remaining[quorum(self.servers) - 1]
         if 0 in self._votes:
             wait_ms = max(wait_ms, self._votes[0].remaining_ms)
+        # A step of the server's clock may end that lock much sooner than the server says (R95).
+        wait_ms = min(wait_ms, self._ttl_ms)  # mutant: R95 retry
         floor_s = self.ttl_s / 3 if unanswered else _WAIT_S_MIN
         return self.resign(now, max(wait_ms / 1000, floor_s))
 

@@ -130,7 +130,9 @@ def needs_read_after(commit: Commit, written: ClusterRecord) -> bool:
     """True if the written record is not enough to decide on.
 
     A read gives the partitions the new record. A downgrade depends on shared data, which is not
-    broadcast.
+    broadcast. Neither are the notes about stopped nodes that a step of the clock has changed.
     """
+    if commit.clock_step_ms:  # mutant: R96 read
+        return True
     checks_formats = written.downgrade is not None and not written.downgrade.formats_enforced
     return commit.repair or not written.data_layout.is_own_store or checks_formats

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from msgspec.structs import asdict
 
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged, MemberChanged
 from peerupgrade.core.messages.member_changes import with_acknowledgements, with_changes
-from peerupgrade.core.model.record import is_newer
+from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.store_clock import STEP_MS, ClockWatch
 
 _DRIFT, _JUMP_MS = 1.02, 500  # larger differences between two clocks mean a clock jump
 
@@ -24,6 +25,7 @@ class StoreCopy:
     since_ms: int = 0  # the store's clock when it was first read, or after it had jumped
     changes: tuple[MemberChanged, ...] = ()  # received while the store is read
     acknowledged: tuple[FloorAcknowledged, ...] = ()  # received directly; the store lacks them
+    clock: ClockWatch = field(default_factory=ClockWatch)  # it also watches between terms
     _partition_servers: Mapping[tuple[int, int], str] = field(default_factory=dict)
 
     def forget(self) -> None:
@@ -37,15 +39,32 @@ class StoreCopy:
         return self.snapshot.now_ms + int((now - self.read_at_s) * 1000)
 
     def has_clock_jumped(self, now: float, read: Snapshot) -> bool:
-        """True if the store's clock has jumped ahead of this node's since the last read.
+        """True if the store's clock has gone back since the last read, or ahead of this node's.
 
-        Members' leases would then seem to have ended. So the master gives each member the time of a
+        Members' leases may then seem to have ended. So the master gives each member the time of a
         whole lease to renew, before it excludes any (R7).
         """
         if self.snapshot is None or not self.snapshot.now_ms:
             return False
+        if read.now_ms < self.snapshot.now_ms:  # mutant: R95 master
+            return True
         passed_ms = (now - self.read_at_s) * 1000
         return read.now_ms - self.snapshot.now_ms > passed_ms * _DRIFT + _JUMP_MS
+
+    def is_set_back(self, changes: Sequence[MemberChanged]) -> bool:
+        """True if the store has stamped a change with a time long before the last read."""
+        stamps_ms = [change.member.changed_at_ms for change in changes if change.member]
+        stamps_ms += [change.stopped.at_ms for change in changes if change.stopped]
+        read_ms = self.snapshot.now_ms if self.snapshot is not None else 0
+        return any(0 < at_ms < read_ms - STEP_MS for at_ms in stamps_ms)
+
+    def has_early_rollout(self, record: ClusterRecord) -> bool:
+        """True if a broadcast record has a new rollout that began long before the last read."""
+        known, rollout = self.snapshot, record.rollout
+        if known is None or known.record is None or rollout is None:
+            return False
+        is_new = rollout.id != known.record.rollout_id
+        return is_new and rollout.started_at_ms < known.now_ms - STEP_MS
 
     def refresh(self, now: float, read: Snapshot) -> bool:
         """Take a new read, and add what was broadcast meanwhile; False if some of that was lost."""

@@ -225,7 +225,9 @@ class Registration:
         """
         view = reply.view
         if view.verification != self.attached_in:
-            left_s = (view.verification - reply.now_ms) / 1000  # its id is the quarantine's end
+            # The id of a quarantine is its end, or later if the store's clock was set back (R95).
+            left_ms = view.verification - reply.now_ms
+            left_s = min(left_ms, facts.config.quarantine_ms) / 1000  # mutant: R95 patience
             wait_s = patience_s(left_s, serves_without_store=facts.serves_without_store)
             self.asks_at_s, self.is_release_in_use = facts.now_s + wait_s, False
         self.attached_in = self.confirmed = view.verification

@@ -39,3 +39,17 @@ class LockReply(Struct, frozen=True):
     remaining_ms: int = 0
     epoch: int = 0  # the highest epoch stored on this lock server
     answered: bool = True
+
+
+def lock_token(random_bits: int, ttl_ms: int) -> str:
+    """Return a token that also tells other nodes how long its lock lasts.
+
+    If a server's clock is set back, they shorten the lock to that time (R95). Their own setting
+    would not do, because it may be shorter than the holder's.
+    """
+    return f"{random_bits:032x}/{ttl_ms}"
+
+
+def ttl_in(token: str) -> int:
+    """Return the duration in a token; 0 if it is from an older release, which leaves it out."""
+    return int(token.partition("/")[2] or 0)

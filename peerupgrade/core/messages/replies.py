@@ -80,10 +80,14 @@ class Attached(Struct, frozen=True):
 
 
 class Done(Struct, frozen=True):
-    """The store has made the change; `durable` says whether enough replicas have confirmed it."""
+    """The store has made the change; `durable` says whether enough replicas have confirmed it.
+
+    The reply to a `Report` also has the store's clock, so that every node notices a step (R96).
+    """
 
     view: View
     durable: bool = True
+    now_ms: int = 0
 
 
 class Claimed(Struct, frozen=True):
@@ -352,3 +356,10 @@ Reply: TypeAlias = (
     | Scattered
     | Moved
 )
+
+
+def clock_in(reply: Reply) -> int:
+    """Return the time on the store's clock that a reply contains; 0 if it has none."""
+    if isinstance(reply, SnapshotRead):
+        return reply.snapshot.now_ms
+    return reply.now_ms if isinstance(reply, Done | Attached) else 0

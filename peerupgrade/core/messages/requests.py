@@ -359,6 +359,8 @@ class Commit(Struct, frozen=True):
             writes.
         raise_ahead: The record to commit once every member has acknowledged the floor of this one.
             The store may drop it; see `core/raising/ahead.py`.
+        clock_step_ms: How far the store's clock has stepped forward. Stopped nodes are expected
+            back for that much longer.
     """
 
     token: str
@@ -373,6 +375,7 @@ class Commit(Struct, frozen=True):
     partitions: tuple[str, ...] = ()
     is_routine: bool = False  # as for `Decision`
     raise_ahead: ClusterRecord | None = None
+    clock_step_ms: int = 0
 
 
 class SaveHook(Struct, frozen=True):

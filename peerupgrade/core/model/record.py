@@ -262,6 +262,8 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     migrated: Annotated[Version | None, levels.ANY] = None
     # The data version before the first upgrade whose migrations this store has recorded (R87).
     first_migrated_from: Annotated[Version | None, levels.ANY] = None
+    # When a master has last moved the waits, because the store's clock had stepped forward (R96).
+    stepped_at_ms: Annotated[int, levels.ANY] = 0
 
     @property
     def open_notes(self) -> list[MigrationNote]:

@@ -25,6 +25,7 @@ from peerupgrade.core.model.member import (
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.partitions import split_part_name
 from peerupgrade.core.model.record import ClusterRecord, FormedRecord, RolloutRecord, has_formed
+from peerupgrade.core.model.store_clock import QuarantineWait, quarantine_end_ms
 from peerupgrade.core.model.versions import Version
 
 REFUSAL_MS = 600_000  # a platform has started a refused container again by then
@@ -70,8 +71,8 @@ class Snapshot(Struct, frozen=True, dict=True):
     members_revision: int
     now_ms: int
     identity: str  # identifies the server process that replied
-    # The end of the time in which members restore a store that may have lost writes. It also serves
-    # as the id of that quarantine.
+    # The id of the latest quarantine, in which members restore a store that may have lost writes.
+    # It is also its end, unless the store's clock was set back; see `quarantine_ends_ms`.
     quarantine_until_ms: int = 0
     unverified_since_ms: int = 0
     excluded: Mapping[str, Tombstone] = msgspec.field(default_factory=dict)
@@ -94,6 +95,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     served: tuple[ServedRelease, ...] = ()
     job_locks: Mapping[str, JobLock] = msgspec.field(default_factory=dict)  # some may have expired
     jobs_side_by_side: tuple[str, ...] = ()  # as of the latest `OfferJobs`
+    quarantine_wait: QuarantineWait | None = None
     is_change_unnoticed: bool = (
         False  # the store is unverified, and its quarantine has yet to begin
     )
@@ -113,6 +115,11 @@ class Snapshot(Struct, frozen=True, dict=True):
     def verified(self) -> bool:
         """True if this came from the server process that the members have last verified."""
         return self.record is not None and self.record.identity == self.identity
+
+    @property
+    def quarantine_ends_ms(self) -> int:
+        """When the latest quarantine ends, by the store's clock."""
+        return quarantine_end_ms(self.quarantine_until_ms, self.quarantine_wait)
 
     @property
     def whole_collections(self) -> Mapping[str, CollectionView]:

@@ -48,6 +48,7 @@ from peerupgrade.core.model.record import (
 )
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
+from peerupgrade.core.model.store_clock import ForwardStep
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.abort_hold import with_due_hold
 from peerupgrade.core.raising.back_conversion import (
@@ -81,6 +82,7 @@ from peerupgrade.core.raising.downgrade import (
 )
 from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.level import next_level
+from peerupgrade.core.raising.moved_waits import after_step_back, after_step_forward, is_due
 from peerupgrade.core.raising.probation import (
     begin_probation,
     probation_ends_at_ms,
@@ -96,6 +98,7 @@ class DecisionKind(Described):
     """The kind of a decision that the master writes to the store, as the history shows it."""
 
     VERIFIED = "verified", "The store was compared with what the members have persisted."
+    CLOCK_STEPPED = "clock stepped", "The store's clock was set, and the waits were moved with it."
     FORMED = "formed", "The cluster has chosen its first acting version."
     HOLD_ENDED = "hold ended", "The time of a hold is over, or an aborted release is gone."
     RAISE_HELD = "raise held", "The acting version must not rise to a release that was given up."
@@ -182,6 +185,7 @@ class Decision(Struct, frozen=True):
         needs_partitions: Whether the replicas of all partitions of shared data must first confirm
             all earlier writes.
         is_routine: Whether it repeats so often that the history keeps only the latest ones.
+        clock_step_ms: How far the store's clock has stepped forward, if that is the reason.
     """
 
     kind: DecisionKind
@@ -190,6 +194,7 @@ class Decision(Struct, frozen=True):
     proves_data: bool = False
     needs_partitions: bool = False
     is_routine: bool = False
+    clock_step_ms: int = 0
 
 
 class MasterKnowledge(Struct, frozen=True):
@@ -207,6 +212,7 @@ class MasterKnowledge(Struct, frozen=True):
         moved: Whether all documents have been moved out of the old partitions, while the number of
             partitions changes.
         since_ms: The time on the store's clock when this master first read it.
+        clock_step: The latest step forward of the store's clock that this node has noticed.
     """
 
     durable: bool = True
@@ -217,6 +223,7 @@ class MasterKnowledge(Struct, frozen=True):
     data_durable: bool = False
     moved: bool = False
     since_ms: int = 0
+    clock_step: ForwardStep | None = None
 
 
 def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -> Decision | None:
@@ -228,8 +235,8 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         if verify_blockers(snapshot, now_ms):
             return None
         return Decision(DecisionKind.VERIFIED, _verified(record, snapshot), _inputs(snapshot))
-    if hold_ended(record, now_ms):
-        return Decision(DecisionKind.HOLD_ENDED, replace(record, hold=None))
+    if change := _follow_clock(snapshot, record, now_ms, knowledge.clock_step):
+        return change
     if not is_formed(snapshot):
         return _form(snapshot, record, now_ms)
     record = snapshot.record
@@ -254,6 +261,21 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
         or _raise_level(snapshot, record)
         or _track_awaited(snapshot, record, now_ms)
     )
+
+
+def _follow_clock(
+    snapshot: Snapshot, record: ClusterRecord, now_ms: int, step: ForwardStep | None
+) -> Decision | None:
+    """Move the waits if the store's clock has stepped. Only then may a hold end by that clock."""
+    if step is not None and is_due(step, record, now_ms):  # mutant: R96
+        moved = after_step_forward(snapshot, step, now_ms)
+        why = f"forward by about {step.size_ms // 1000} s"
+        return Decision(DecisionKind.CLOCK_STEPPED, moved, why, clock_step_ms=step.size_ms)
+    if pulled_back := after_step_back(record, now_ms):  # mutant: R95 record
+        return Decision(DecisionKind.CLOCK_STEPPED, pulled_back, "back")
+    if hold_ended(record, now_ms):
+        return Decision(DecisionKind.HOLD_ENDED, replace(record, hold=None))
+    return None
 
 
 def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:

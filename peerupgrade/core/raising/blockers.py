@@ -553,7 +553,7 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
         return []
     if len(snapshot.members) < record.bootstrap_expect:
         return [cluster.forming(record, len(snapshot.members))]
-    if now_ms < snapshot.quarantine_until_ms:
+    if now_ms < snapshot.quarantine_ends_ms:
         return [cluster.empty_store(record, _quarantine_left_s(snapshot, now_ms))]
     formats, blockers = stored_formats(snapshot), partition_blockers(snapshot)
     for member in members_by_name(snapshot) if formats else []:
@@ -596,7 +596,7 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     if snapshot.record is None or snapshot.verified:
         return []
     blockers = []
-    if now_ms < snapshot.quarantine_until_ms:
+    if now_ms < snapshot.quarantine_ends_ms:
         blockers.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
     # The record keeps the store's former identity until the first node has noticed the change.
     since_ms = now_ms if snapshot.record.identity else snapshot.unverified_since_ms
@@ -612,13 +612,13 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
 def _is_kept_out(snapshot: Snapshot, member: Member) -> bool:
     """True if a node has waited for longer than one whose release is in use does (R74)."""
     is_attached = member.verification == snapshot.quarantine_until_ms
-    since_ms = max(member.joined_at_ms, snapshot.quarantine_until_ms)
+    since_ms = max(member.joined_at_ms, snapshot.quarantine_ends_ms)
     has_waited = is_attached and member.changed_at_ms > since_ms + JOINS_MS
     return has_waited and member.membership is MembershipState.STANDBY and not member.lease_ms
 
 
 def _quarantine_left_s(snapshot: Snapshot, now_ms: int) -> int:
-    return max(0, -(-(snapshot.quarantine_until_ms - now_ms) // 1000))
+    return max(0, -(-(snapshot.quarantine_ends_ms - now_ms) // 1000))
 
 
 def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset()) -> list[Blocker]:

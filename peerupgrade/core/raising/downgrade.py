@@ -82,7 +82,7 @@ def unverified_obstacle(snapshot: Snapshot) -> Obstacle:
     """Return why no command works yet. Waiting does not help if a dead member is the cause."""
     error, now_ms = unverified_error(), snapshot.now_ms
     missing = [one.subject for one in verify_blockers(snapshot, now_ms)]
-    if snapshot.is_change_unnoticed or now_ms < snapshot.quarantine_until_ms or not missing:
+    if snapshot.is_change_unnoticed or now_ms < snapshot.quarantine_ends_ms or not missing:
         return Obstacle(Rule.UNVERIFIED, error.message, error.ways)
     evidence = f"{error.message}; it waits for {names_in_prose(missing)}"
     bring_back = fix(

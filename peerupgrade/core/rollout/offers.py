@@ -120,9 +120,7 @@ class Offers:
         if way.words or snapshot.record is None:
             return way
         if not snapshot.verified:  # members may be excluded once they have had time to report
-            is_early = (
-                snapshot.is_change_unnoticed or snapshot.now_ms < snapshot.quarantine_until_ms
-            )
+            is_early = snapshot.is_change_unnoticed or snapshot.now_ms < snapshot.quarantine_ends_ms
             return way if way.act == Act.EXCLUDE and not is_early else None
         if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
             return None  # mutant: R80 half

@@ -44,8 +44,9 @@ _WRITE_NAMES: dict[type, str] = {kind: kind.__name__.lower() for kind in _WRITES
     requests.MoveDocuments: "moverecords"
 }
 # The programs of the simulations with crash points have neither databases nor startups, and their
-# nodes are never expected back. Their operators convert nothing back.
+# nodes are never expected back. Their operators convert nothing back, and set no clock.
 _NEVER_ARMED = (
+    DecisionKind.CLOCK_STEPPED,
     DecisionKind.BAKE_WATCHED,
     DecisionKind.STARTED,
     DecisionKind.AWAITING,

@@ -28,7 +28,7 @@ def stuck_verification(
     lost its lease. A dead member without a lease therefore keeps out the releases that are not in
     use (R74). `config` is that of the node that waits to be admitted.
     """
-    if snapshot.now_ms < snapshot.quarantine_until_ms + JOINS_MS:
+    if snapshot.now_ms < snapshot.quarantine_ends_ms + JOINS_MS:
         return None
     blockers = verify_blockers(snapshot, snapshot.now_ms)
     stuck = [blocker for blocker in blockers if not snapshot.members[blocker.subject].lease_ms]

@@ -398,7 +398,23 @@ local function is_fenced()
   return not record or request.epoch ~= record.epoch or request.token ~= own._master_token
 end
 
+-- Returns when the latest quarantine ends, like `QuarantineWait` in core/model/store_clock.py.
+local function quarantine_wait()
+  local id, wait = own._quarantine_until_ms or '0', cjson.decode(own._quarantine_wait or '{}')
+  if wait.id == id then
+    return wait
+  end
+  -- An older release has begun it.
+  return {id = id, until_ms = id, length_ms = text(math.max(0, id - (own._unverified_since_ms or 0)))}
+end
+
+local function put_quarantine(id, until_ms)
+  own._quarantine_until_ms = text(id)
+  own._quarantine_wait = cjson.encode({id = text(id), until_ms = text(until_ms), length_ms = text(until_ms - now_ms)})
+  put({_quarantine_until_ms = own._quarantine_until_ms, _quarantine_wait = own._quarantine_wait})
+end
+
 -- True while a store that may have lost writes still waits for members to check in and leases to end (R16).
 local function quarantined()
-  return own._unverified_identity ~= identity or now_ms < tonumber(own._quarantine_until_ms)
+  return own._unverified_identity ~= identity or now_ms < tonumber(quarantine_wait().until_ms)
 end

@@ -5,7 +5,7 @@
 -- versions do not fit is refused, too. An existing member is not: its versions are recorded (R31), and
 -- it is put on standby, where it counts for the acting version but does not serve (R25).
 local REFUSAL_MS = 600000 -- as in core/model/snapshot.py
-local found, known = member(request.id)
+local found, known = pulled_back_member(request.id)
 
 local function standby_rule(reverted)
   if record.acting == '' then

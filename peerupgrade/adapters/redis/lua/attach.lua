@@ -8,7 +8,7 @@
 -- node, and a process that was excluded (R9).
 local joining = request.member
 local persisted = request.persisted_record ~= '' and request.persisted_record
-local found, known = member(joining.id)
+local found, known = pulled_back_member(joining.id)
 local excluded_start = tombstone(joining.id)
 local again = known and known.token == joining.token
 
@@ -51,13 +51,12 @@ local function begin_quarantine()
   record.epoch = text(epoch_after(record.epoch, skip_forgotten_numbers))
   put(record)
   own._incarnations = skip_forgotten_numbers(own._incarnations or '0')
-  -- This time also identifies the quarantine, so it must be unique.
-  own._quarantine_until_ms =
-    text(math.max((own._quarantine_until_ms or 0) + 1, now_ms + request.quarantine_ms))
+  -- The id of a quarantine is its end, unless the clock was set back: ids must rise.
+  local last, until_ms = quarantine_wait(), now_ms + request.quarantine_ms
+  put_quarantine(math.max(last.id + 1, until_ms), math.max(last.until_ms + 1, until_ms))
   put({
     _incarnations = own._incarnations,
     _unverified_identity = identity,
-    _quarantine_until_ms = own._quarantine_until_ms,
     _unverified_since_ms = text(now_ms),
   })
   publish(RECORD_CHANNEL, {kind = 'unverified'})

@@ -123,6 +123,13 @@ end
 if new.floor_key ~= record.floor_key then
   new.floor_revision, new.floor_at_ms = new.revision, text(now_ms)
 end
+if request.clock_step_ms ~= '0' and own._stopped then -- the skipped time does not count for their return (R96)
+  local nodes = cjson.decode(own._stopped)
+  for _, node in ipairs(nodes) do
+    node.at_ms = text(math.min(now_ms, node.at_ms + request.clock_step_ms))
+  end
+  put({_stopped = #nodes > 0 and cjson.encode(nodes) or '[]'})
+end
 local changes_known = is_known() and tonumber(record.level) >= 3 -- all nodes can read a difference
 local rollout = changes_known and request.rollout or nil
 is_routine = request.is_routine == '1'

@@ -63,6 +63,7 @@ for i = 4, #ARGV, 5 do
   end
 end
 at.converted = text(at.converted + converted)
+at.until_ms = text(math.min(at.until_ms, now_ms + request.lease_ms)) -- the clock may have been set back (R95)
 save_checkpoint()
 local mine = at.converter == request.id and at.incarnation == request.incarnation
 if not mine and now_ms < tonumber(at.until_ms) then

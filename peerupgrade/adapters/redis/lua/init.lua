@@ -13,8 +13,8 @@ if not record or (record.acting == '' and record.identity ~= identity) then
     _incarnations = record and skip_forgotten_numbers(own._incarnations or '0') or '0',
     _master_token = '',
     _unverified_identity = identity,
-    _quarantine_until_ms = text(now_ms + request.quarantine_ms),
   })
+  put_quarantine(now_ms + request.quarantine_ms, now_ms + request.quarantine_ms)
   write(new, 'created', '', '')
 end
 return reply('view')

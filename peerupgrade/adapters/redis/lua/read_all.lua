@@ -19,6 +19,10 @@ for _, name in ipairs(redis.call('SMEMBERS', KEYS[6])) do
   collections[#collections + 1] = redis.call('HGETALL', PARKED)
   collections[#collections + 1] = text(redis.call('HLEN', PREFIX .. 'skipped:' .. name))
 end
+local members = redis.call('HGETALL', MEMBERS)
+for i = 1, #members, 2 do
+  members[i + 1] = pull_back_member(members[i], members[i + 1])
+end
 local wants_all = request.all_hooks == '1' or not record
-return reply('all', redis.call('HGETALL', MEMBERS), redis.call('HGETALL', EXCLUDED), text(now_ms),
+return reply('all', members, redis.call('HGETALL', EXCLUDED), text(now_ms),
   collections, wants_all and redis.call('HGETALL', KEYS[7]) or current_hooks(KEYS[7]))

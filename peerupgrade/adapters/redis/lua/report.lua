@@ -45,4 +45,4 @@ if changed then
 else
   redis.call('HSET', MEMBERS, request.id, cjson.encode(known)) -- the master reads these times when it needs them
 end
-return reply('done')
+return reply('reported', text(now_ms))

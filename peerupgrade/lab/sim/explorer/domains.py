@@ -40,7 +40,15 @@ from peerupgrade.core.membership.registration import Registration
 from peerupgrade.core.membership.switching import OperatingState
 from peerupgrade.core.messages.broadcasts import LockReleased, MasterHeartbeat, MemberChanged
 from peerupgrade.core.messages.effects import PersistedState, RunHooks
-from peerupgrade.core.messages.replies import Admitted, Attached, Claimed, Failed, Refused, View
+from peerupgrade.core.messages.replies import (
+    Admitted,
+    Attached,
+    Claimed,
+    Done,
+    Failed,
+    Refused,
+    View,
+)
 from peerupgrade.core.messages.requests import Admit, Attach, Claim, Commit, Init, Report
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member, Profile, Tombstone
@@ -171,7 +179,9 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Tombstone.id, Tombstone.by, Tombstone.reason, Tombstone.at_ms,
         Snapshot.members, Snapshot.now_ms, Snapshot.quarantine_until_ms,
         Snapshot.unverified_since_ms, Snapshot.excluded, Snapshot.slots, Snapshot.collections,
-        Snapshot.steps, Snapshot.is_change_unnoticed,
+        Snapshot.steps, Snapshot.is_change_unnoticed, Snapshot.quarantine_wait,
+        StoreState.quarantine_wait, StoreCopy.clock, ClusterRecord.stepped_at_ms,
+        Commit.clock_step_ms, Done.now_ms,
         StoreState.members, StoreState.excluded, StoreState.unverified_identity,
         StoreState.quarantine_until_ms, StoreState.unverified_since_ms, StoreState.history,
         StoreState.slots, StoreState.collections, StoreState.steps, StoreState.notes,

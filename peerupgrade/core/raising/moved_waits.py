@@ -1,0 +1,116 @@
+"""Moves the waits in the cluster record after a step of the store's clock (R95, R96).
+
+`core/model/store_clock.py` explains both directions. Freezes and maintenance windows are dates, so
+they stay where they are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import TypeAlias, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.record import Bake, ClusterRecord
+from peerupgrade.core.model.rollout import Rollout
+from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.store_clock import STEP_MS, ForwardStep
+
+_Move: TypeAlias = Callable[[int], int]
+_Part = TypeVar("_Part", bound="Struct | None")
+
+
+def is_due(step: ForwardStep, record: ClusterRecord, now_ms: int) -> bool:
+    """True unless a master has moved the waits for a step, which every node notices by itself."""
+    return record.stepped_at_ms <= step.after_ms + STEP_MS < now_ms  # mutant: R96 once
+
+
+def after_step_forward(snapshot: Snapshot, step: ForwardStep, now_ms: int) -> ClusterRecord:
+    """Return the record in which the time that the clock has skipped counts for no wait."""
+
+    def move(at_ms: int) -> int:
+        return min(at_ms + step.size_ms, now_ms) if at_ms else 0
+
+    record = snapshot.record
+    assert record is not None
+    rollout = record.rollout
+    if rollout is not None and (rollout.turn_ended_at_ms or rollout.strategy.bake_ms):
+        # Its waits also count from the latest start of a node, which only the store could move.
+        joined_ms = (member.joined_at_ms for member in snapshot.members.values())
+        began_ms = max(rollout.turn_ended_at_ms, rollout.started_at_ms, *joined_ms)
+        record = replace(record, rollout=replace(rollout, turn_ended_at_ms=began_ms))
+    return replace(_with_moved_waits(record, move), stepped_at_ms=now_ms)
+
+
+def after_step_back(record: ClusterRecord, now_ms: int) -> ClusterRecord | None:
+    """Return the record without times in the future; None if it has none."""
+    if max(_beginnings_ms(record)) <= now_ms + STEP_MS:  # a master's estimate may run ahead
+        return None
+
+    def move(at_ms: int) -> int:
+        return min(at_ms, now_ms)
+
+    rollout = _moved(record.rollout, move, "started_at_ms")
+    record = replace(
+        _moved(record, move, "raised_at_ms", "stepped_at_ms"),
+        rollout=rollout and replace(rollout, pause=_moved(rollout.pause, move, "at_ms")),
+        pause=_moved(record.pause, move, "at_ms"),
+        upgrade=_moved(record.upgrade, move, "started_at_ms"),
+        migration_notes=tuple(_moved(note, move, "at_ms") for note in record.migration_notes),
+    )
+    return _with_moved_waits(record, move)
+
+
+def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
+    yield from (record.floor_at_ms, record.raised_at_ms, record.stepped_at_ms)
+    yield from (wait.began_at_ms for wait in (record.level_bake, record.probation) if wait)
+    yield from (began_ms for _, began_ms in (record.bake.starts if record.bake else ()))
+    yield from (bake.renewed_at_ms for bake in record.schema_bakes)
+    yield from (hold.at_ms for hold in (record.hold, record.pause) if hold)
+    if (rollout := record.rollout) is not None:
+        yield from (rollout.started_at_ms, rollout.turn_ended_at_ms)
+        yield from (order.at_ms for order in (rollout.pause, *rollout.turns[-1:]) if order)
+
+
+def _with_moved_waits(record: ClusterRecord, move: _Move) -> ClusterRecord:
+    times = ("began_at_ms", "renewed_at_ms", "ended_at_ms")
+    return replace(
+        _moved(record, move, "floor_at_ms"),
+        hold=record.hold and _moved_hold(record.hold, move),
+        rollout=record.rollout and _moved_rollout(record.rollout, move),
+        probation=_moved(record.probation, move, "began_at_ms"),
+        bake=record.bake and _moved_bake(record.bake, move),
+        level_bake=_moved(record.level_bake, move, "began_at_ms"),
+        schema_bakes=tuple(_moved(bake, move, *times) for bake in record.schema_bakes),
+    )
+
+
+def _moved(part: _Part, move: _Move, *names: str) -> _Part:
+    if part is None:
+        return part
+    return replace(part, **{name: move(getattr(part, name)) for name in names})
+
+
+def _moved_hold(hold: Hold, move: _Move) -> Hold:
+    by_ms = move(hold.at_ms) - hold.at_ms
+    return replace(hold, at_ms=hold.at_ms + by_ms, until_ms=hold.until_ms and hold.until_ms + by_ms)
+
+
+def _moved_bake(bake: Bake, move: _Move) -> Bake:
+    began_ms = move(bake.began_at_ms)
+    return replace(
+        bake,
+        began_at_ms=began_ms,
+        ends_at_ms=began_ms + bake.ends_at_ms - bake.began_at_ms,
+        later=tuple((version, move(at_ms)) for version, at_ms in bake.later),
+    )
+
+
+def _moved_rollout(rollout: Rollout, move: _Move) -> Rollout:
+    return replace(
+        _moved(rollout, move, "turn_ended_at_ms"),
+        turns=tuple(_moved(turn, move, "at_ms") for turn in rollout.turns),
+        preparing=tuple(_moved(turn, move, "at_ms") for turn in rollout.preparing),
+    )
