@@ -48,6 +48,7 @@ from peerupgrade.core.messages.replies import (
     Reply,
     SnapshotRead,
     Unverified,
+    clock_in,
 )
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
@@ -420,6 +421,9 @@ class NodeCore:
                 assert_never(event)
 
     def _store_replied(self, now: float, event: inputs.StoreReplied) -> list[Effect]:
+        read_ms = clock_in(event.reply)
+        if read_ms and self.master.known.clock.note(event.asked_s, now, read_ms):
+            self.witness.store_failed(now)  # all check-ins seem old now; mutant: R96 silence
         match event.requester:
             case Requester.MEMBERSHIP:
                 return self._membership_replied(now, event)

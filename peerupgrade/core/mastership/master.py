@@ -82,6 +82,7 @@ from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.record import ClusterRecord, is_newer
 from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout
+from peerupgrade.core.model.store_clock import STEP_MS
 from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.ahead import commit_after, raise_ahead
 from peerupgrade.core.raising.blockers import lowest_installed
@@ -105,6 +106,7 @@ _ANSWERS_S = 0.1  # after this time, the master decides although answers are mis
 # These decisions begin or end a wait before a raise, which cannot be undone. The master makes them
 # only right after it has read the store's clock, because its own clock may drift or jump.
 _TIMED = (
+    DecisionKind.CLOCK_STEPPED,
     DecisionKind.BAKE_BEGAN,
     DecisionKind.BAKE_WATCHED,
     DecisionKind.BAKED,
@@ -213,7 +215,7 @@ class Master:
             return []
         if changes:
             changed = with_changes(before, changes)
-            if changed is None:
+            if changed is None or self.known.is_set_back(changes):  # mutant: R95 stamps
                 return self.read_again(now)
             self.known.snapshot = changed
         if self._awaited is None or any(
@@ -369,6 +371,9 @@ class Master:
     def _exclusion_replied(self, now: float, reply: Done | NotMember | Refused) -> list[Effect]:
         assert self.snapshot is not None
         if isinstance(reply, Refused) and (renewed := reply.other):  # renewals are not broadcast
+            # If the store's clock was set back, the master would ask again and again (R95).
+            if renewed.lease_until_ms < self.known.now_ms(now) - STEP_MS:  # mutant: R95 refused
+                return self.read_again(now)
             self.known.snapshot = with_renewed_lease(
                 self.snapshot, renewed.id, renewed.lease_until_ms
             )
@@ -537,6 +542,7 @@ class Master:
             data_durable=self.conversion.is_durable(snapshot),
             moved=self.moving.is_complete(snapshot),
             since_ms=self.known.since_ms,
+            clock_step=self.known.clock.step,
         )
 
     def _commit(self, snapshot: Snapshot, decision: Decision, now_ms: int) -> Commit:
@@ -554,6 +560,7 @@ class Master:
             repair=decision.kind is DecisionKind.VERIFIED,
             partitions=partitions,
             is_routine=decision.is_routine,
+            clock_step_ms=decision.clock_step_ms,
             raise_ahead=raise_ahead(snapshot, decision, now_ms, self._knowledge(snapshot)),
         )
 
