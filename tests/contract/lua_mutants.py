@@ -102,7 +102,7 @@ _CHANGES = {
     "_prelude": [
         ("R1", "request.epoch ~= record.epoch"),
         ("R1 token", "request.token ~= own._master_token"),
-        ("R16", "now_ms < tonumber(own._quarantine_until_ms)"),
+        ("R16", "now_ms < tonumber(quarantine_wait().until_ms)"),
         ("R16 not begun", "own._unverified_identity ~= identity"),
         ("R29w", "fields.membership == 'away'"),
         ("R29 stopped", "or «has_stopped»"),
@@ -130,6 +130,10 @@ _CHANGES = {
         ("R60 hooks", "redis.call('HDEL', STEPS, hook)", ""),
         ("R60 active", "key > cluster.acting_key", "true"),
         ("R60 members", "remove_member(fields.id)", ""),
+    ],
+    "_set_back": [
+        ("R95 member", "not next(times)", "true"),
+        ("R95 quarantine", "tonumber(wait.until_ms) > now_ms + wait.length_ms"),
     ],
     "_stopped": [("R70 note", "kept[#kept + 1] = newer", "")],
     "admit": [
@@ -160,6 +164,8 @@ _CHANGES = {
         ("forgotten field", "ONLY_CHECKED = {«»", "prepares = true, "),
     ],
     "attach": [
+        ("R95 era", "known_id + 1", "0"),
+        ("R95 again", "last.until_ms + 1", "last.id + 1"),
         ("R89 lost", "persisted.data_key < data.data_key"),
         ("R16 trusted", "record.identity = ''", ""),
         ("R17", "    merge()", ""),
@@ -195,6 +201,7 @@ _CHANGES = {
     ],
     "command": [("R16 unverified", _UNVERIFIED), ("R2t", _OUTDATED)],
     "commit": [
+        ("R96 stopped", "request.clock_step_ms ~= '0'"),
         ("R1", _FENCED),
         ("R16", "quarantined()"),
         ("R16 unverified", _UNVERIFIED),
@@ -211,6 +218,7 @@ _CHANGES = {
         ("bake store", "and «is_held_by_rollout()»"),
     ],
     "convert": [
+        ("R95 converter", "math.min(at.until_ms, now_ms + request.lease_ms)", "at.until_ms"),
         ("R8", "if «refused_as»"),
         ("R16 unverified", _UNVERIFIED),
         ("R28", "stamp == ARGV[i + 2]", "true"),
@@ -258,7 +266,7 @@ _CHANGES = {
         ("R52 lingers", "request.linger_ms == '0'", "true"),
         ("R70 note", "is_noted = «request.is_expected_back == '1'»"),
     ],
-    "lock_acquire": [("holder", "holder ~= ARGV[1]")],
+    "lock_acquire": [("holder", "holder ~= ARGV[1]"), ("R95 lock", "if «ttl_ms» and")],
     "lock_extend": [
         ("holder", "redis.call('GET', KEYS[3]) ~= ARGV[1]"),
         ("R30 kept", "redis.call('SET', KEYS[4], epoch)", ""),

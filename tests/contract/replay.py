@@ -9,7 +9,9 @@ Only the clock and the server's identity are replaced, by a few lines in front o
 
 from dataclasses import dataclass
 
-from peerupgrade.adapters.memory_store import StoreState, snapshot
+from peerupgrade.adapters.memory_store import StoreState, execute, snapshot
+from peerupgrade.adapters.memory_store.set_back import pull_back_all
+from peerupgrade.adapters.memory_store.state import Transaction
 from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.replies import SeedsFound, Share
@@ -55,18 +57,29 @@ class Copied:
     copy: StoreState
 
 
+def serve(state, request, now_ms, identity):
+    """Carry out a request by the Python rules, and note what the scripts must make of it."""
+    lock = (state.lock.token if now_ms < state.lock.until_ms else "", state.lock.epoch)
+    entries = len(state.history)
+    reply, broadcasts = execute(state, request, now_ms, identity)
+    if _is_state_compared(request, broadcasts):  # that takes a read, which pulls times back
+        pull_back_all(Transaction(state, now_ms, identity))
+    after, history = snapshot(state, now_ms, identity), state.history[entries:]
+    return Served(state, request, now_ms, identity, lock, reply, list(broadcasts), after, history)
+
+
+def _is_state_compared(request, broadcasts):
+    reads = requests.ReadRecord | requests.ReadSnapshot | requests.Fetch
+    return bool(broadcasts) or not isinstance(request, reads)
+
+
 def simulate(seed, monkeypatch):
     """Run a seed with all shared data in its one store, and return what happened there."""
-    events, execute, copy_state = [], redis_servers.execute, StoreState.copy
+    events, copy_state = [], StoreState.copy
 
-    def record(state, request, now_ms, identity):
-        lock = (state.lock.token if now_ms < state.lock.until_ms else "", state.lock.epoch)
-        entries = len(state.history)
-        reply, broadcasts = execute(state, request, now_ms, identity)
-        after, history = snapshot(state, now_ms, identity), state.history[entries:]
-        served = (reply, list(broadcasts), after, history)
-        events.append(Served(state, request, now_ms, identity, lock, *served))
-        return reply, broadcasts
+    def record(*arguments):
+        events.append(served := serve(*arguments))
+        return served.reply, list(served.broadcasts)
 
     def record_copy(state):
         events.append(Copied(state, copy_state(state)))
@@ -140,8 +153,7 @@ class Replay:
             await side.raw.mset({side.keys.lock: served.lock[0], side.keys.epoch: served.lock[1]})
         reply = await side.store.call(request)
         assert _unordered(reply) == _unordered(served.reply), request
-        is_read = isinstance(request, requests.ReadRecord | requests.ReadSnapshot | requests.Fetch)
-        if is_read and not served.broadcasts:
+        if not _is_state_compared(request, served.broadcasts):
             return
         record, members = await side.published()
         assert members == [one for one in served.broadcasts if isinstance(one, MemberChanged)]

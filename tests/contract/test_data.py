@@ -52,7 +52,7 @@ from peerupgrade.core.model.record import BackConversion, Downgrade, Probation
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from tests.contract import stage as base
 from tests.contract import test_store_sequences as sequences
-from tests.contract.stage import HOUR_MS, MemorySide, admit, commit, formed, told
+from tests.contract.stage import HOUR_MS, MemorySide, admit, clock_ms, commit, formed, told
 from tests.support.values import replace
 
 V1, V2, V3 = base.V1, base.V2, base.V3
@@ -120,13 +120,13 @@ class Stage(base.Stage):
                 await raw.hset(keys.records("notes"), key, expired)
                 await raw.zadd(keys.data("notes")[2], {key: 1})
 
-    async def let_share_end(self):
-        """As if whoever has a share had been silent for long."""
+    async def let_share_end(self, at_ms=1):
+        """As if whoever has a share had been silent for long, or had it until another time."""
         for state in self.states():
             notes = state.collections["notes"]
-            notes.checkpoint = replace(notes.checkpoint, until_ms=1)
+            notes.checkpoint = replace(notes.checkpoint, until_ms=at_ms)
         if not isinstance(self.side, MemorySide):
-            await self.side.raw.hset(self.side.keys.data("notes")[1], "until_ms", "1")
+            await self.side.raw.hset(self.side.keys.data("notes")[1], "until_ms", str(at_ms))
 
     def states(self):
         in_memory = isinstance(self.side, MemorySide)
@@ -372,6 +372,15 @@ class TestConvert:
         await convert(stage, NoShare, *work, share_start="0", share_end="0")
         fetched = await stage.call(Fetch("notes", ("k", "l")))
         assert [one and one.payload for one in fetched.documents] == [b"mine", None]
+
+    @pytest.mark.asyncio
+    async def test_a_share_ends_in_time_after_the_clock_was_set_back(self, stage):
+        await stage.write(put("k"))
+        await stage.call(admit("b", "b1", installed=V2))
+        await raised(stage)
+        await convert(stage, Share)
+        await stage.let_share_end(at_ms=clock_ms() + 3_600_000)
+        assert (await convert(stage, NoShare, node_id="b")).wait_ms <= 3000
 
     @pytest.mark.asyncio
     async def test_one_converter_at_a_time(self, stage):

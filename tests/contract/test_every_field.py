@@ -59,6 +59,7 @@ pytestmark = [
 NOT_VARIED = {
     "FindSeeds.draw": "a server draws for itself",
     "Commit.partitions": "the adapter of the partitions reads it, and no script does",
+    "Commit.clock_step_ms": "only a step of the clock shows it; see test_clock_steps.py",
     "Commit.raise_ahead": "only acknowledgements show it; see test_raise_ahead.py",
     **dict.fromkeys(
         ("Scan.cursor", "Scan.count", "Convert.share_end", "Convert.count", "Audit.count"),

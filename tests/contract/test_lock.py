@@ -5,6 +5,7 @@ import contextlib
 import os
 import signal
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,7 +13,7 @@ from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.redis.keys import Keys
 from peerupgrade.adapters.redis.link import RedisLink
-from peerupgrade.adapters.redis.lock import RedisLockServer
+from peerupgrade.adapters.redis.lock import RedisLockServer, _wait_before_voting_s
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, ReleaseLock
 from peerupgrade.errors import ConfigError, UnavailableError
@@ -260,3 +261,8 @@ async def test_an_outage_is_logged_once_however_its_symptoms_alternate(server, n
             await lock.aclose()
             warnings = [one.message for one in caplog.records if one.levelname == "WARNING"]
             assert warnings == ["no route", "wrong password"]
+
+
+def test_a_negative_uptime_delays_a_vote_no_longer_than_a_restart():
+    facts = SimpleNamespace(uptime_s=-3600, appendonly=False)  # the clock was set back
+    assert _wait_before_voting_s(facts, 3.0) == 4.0

@@ -42,7 +42,7 @@ from peerupgrade.adapters.memory_store.job_locks import hold_job, offer_jobs
 from peerupgrade.adapters.memory_store.lock import execute_lock
 from peerupgrade.adapters.memory_store.moving import import_documents, remove
 from peerupgrade.adapters.memory_store.regression import attach
-from peerupgrade.adapters.memory_store.set_back import pull_back_member, pull_back_notes
+from peerupgrade.adapters.memory_store.set_back import pull_back_all
 from peerupgrade.adapters.memory_store.slots import return_slot, take_slot
 from peerupgrade.adapters.memory_store.state import LockState, StoreState, Transaction, snapshot
 from peerupgrade.core.messages import requests
@@ -73,9 +73,7 @@ def _read_all(tx: Transaction, request: requests.ReadSnapshot) -> SnapshotRead:
         tx.broadcasts.append(RollCalled())
     for collection in tx.state.collections.values():
         purge(tx, collection, _PURGED_BY_READ)
-    pull_back_notes(tx)
-    for node_id in tx.state.members:
-        pull_back_member(tx, node_id)
+    pull_back_all(tx)
     whole = snapshot(tx.state, tx.now_ms, tx.identity)
     return SnapshotRead(
         whole if request.all_hooks else whole.updated(steps=current_hooks(tx.state))

@@ -10,6 +10,13 @@ from peerupgrade.core.model.store_clock import QuarantineWait
 _STAMPS = ("joined_at_ms", "changed_at_ms", "health_since_ms", "checked_in_at_ms")
 
 
+def pull_back_all(tx: Transaction) -> None:
+    """Pull back every time that the store has stamped."""
+    pull_back_notes(tx)
+    for node_id in tx.state.members:
+        pull_back_member(tx, node_id)
+
+
 def pull_back_member(tx: Transaction, node_id: str) -> None:
     """Leave a member no time in the future, and no more than one lease.
 

@@ -503,7 +503,9 @@ class Transaction:
         state.unverified_identity, state.unverified_since_ms = self.identity, self.now_ms
         # The id of a quarantine is its end, unless the clock was set back: ids must rise.
         until_ms = self.now_ms + quarantine_ms
-        id_ = max(state.quarantine_until_ms + 1, until_ms)
+        # Partitions order records by this id, also if the store has forgotten the last one (R38).
+        known = 0 if state.record.data_layout.is_own_store else state.record.verification
+        id_ = max(state.quarantine_until_ms + 1, known + 1, until_ms)  # mutant: R95 era
         self.put_quarantine(id_, max(state.quarantine_ends_ms + 1, until_ms))  # mutant: R95 again
         self.broadcasts.append(StoreUnverified())
 

@@ -9,7 +9,7 @@ from msgspec.structs import asdict
 
 from peerupgrade.core.messages.broadcasts import FloorAcknowledged, MemberChanged
 from peerupgrade.core.messages.member_changes import with_acknowledgements, with_changes
-from peerupgrade.core.model.record import ClusterRecord, is_newer
+from peerupgrade.core.model.record import is_newer
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.store_clock import STEP_MS, ClockWatch
 
@@ -57,14 +57,6 @@ class StoreCopy:
         stamps_ms += [change.stopped.at_ms for change in changes if change.stopped]
         read_ms = self.snapshot.now_ms if self.snapshot is not None else 0
         return any(0 < at_ms < read_ms - STEP_MS for at_ms in stamps_ms)
-
-    def has_early_rollout(self, record: ClusterRecord) -> bool:
-        """True if a broadcast record has a new rollout that began long before the last read."""
-        known, rollout = self.snapshot, record.rollout
-        if known is None or known.record is None or rollout is None:
-            return False
-        is_new = rollout.id != known.record.rollout_id
-        return is_new and rollout.started_at_ms < known.now_ms - STEP_MS
 
     def refresh(self, now: float, read: Snapshot) -> bool:
         """Take a new read, and add what was broadcast meanwhile; False if some of that was lost."""

@@ -85,9 +85,14 @@ class KnownMembers:
 
     def put_check_ins(self, checked_in_ms: Mapping[str, int], now_ms: int) -> None:
         """Take the latest check-ins of some members. `now_ms` is the time of the read."""
+        # A time in the future, from before the clock was set back, would keep a dead peer (R95).
+        self._lost_writes_ms = min(self._lost_writes_ms, now_ms)
         for name, at_ms in checked_in_ms.items():
-            if name in self.members:
-                self.members[name] = replace(self.members[name], checked_in_at_ms=at_ms)
+            if known := self.members.get(name):
+                changed_ms = min(known.changed_at_ms, now_ms)  # mutant: R95 peer
+                self.members[name] = replace(
+                    known, checked_in_at_ms=at_ms, changed_at_ms=changed_ms
+                )
             if name in self.down_ms:  # after a failover, the store's clock may be behind
                 self.down_ms[name] = min(self.down_ms[name], now_ms)
                 if at_ms > self.down_ms[name]:  # mutant: R71 revived

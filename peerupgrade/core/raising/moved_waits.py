@@ -17,6 +17,7 @@ from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.store_clock import STEP_MS, ForwardStep
+from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
 
 _Move: TypeAlias = Callable[[int], int]
 _Part = TypeVar("_Part", bound="Struct | None")
@@ -37,10 +38,14 @@ def after_step_forward(snapshot: Snapshot, step: ForwardStep, now_ms: int) -> Cl
     assert record is not None
     rollout = record.rollout
     if rollout is not None and (rollout.turn_ended_at_ms or rollout.strategy.bake_ms):
-        # Its waits also count from the latest start of a node, which only the store could move.
-        joined_ms = (member.joined_at_ms for member in snapshot.members.values())
-        began_ms = max(rollout.turn_ended_at_ms, rollout.started_at_ms, *joined_ms)
+        # Its waits also count from the latest start or crash, which only the store could move.
+        others_ms = [member.joined_at_ms for member in snapshot.members.values()]
+        others_ms += [crash.at_ms for crash in snapshot.crashes]
+        began_ms = max(rollout.turn_ended_at_ms, rollout.started_at_ms, *others_ms)
         record = replace(record, rollout=replace(rollout, turn_ended_at_ms=began_ms))
+    # Otherwise the floor keeps its time, by which hooks of earlier attempts are recognised.
+    if witnesses_heard_at_ms(snapshot) > step.after_ms:
+        record = _moved(record, move, "floor_at_ms")
     return replace(_with_moved_waits(record, move), stepped_at_ms=now_ms)
 
 
@@ -54,10 +59,11 @@ def after_step_back(record: ClusterRecord, now_ms: int) -> ClusterRecord | None:
 
     rollout = _moved(record.rollout, move, "started_at_ms")
     record = replace(
-        _moved(record, move, "raised_at_ms", "stepped_at_ms"),
+        _moved(record, move, "floor_at_ms", "raised_at_ms", "stepped_at_ms"),
         rollout=rollout and replace(rollout, pause=_moved(rollout.pause, move, "at_ms")),
         pause=_moved(record.pause, move, "at_ms"),
         upgrade=_moved(record.upgrade, move, "started_at_ms"),
+        schema_bakes=tuple(_moved(bake, move, "ended_at_ms") for bake in record.schema_bakes),
         migration_notes=tuple(_moved(note, move, "at_ms") for note in record.migration_notes),
     )
     return _with_moved_waits(record, move)
@@ -75,9 +81,9 @@ def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
 
 
 def _with_moved_waits(record: ClusterRecord, move: _Move) -> ClusterRecord:
-    times = ("began_at_ms", "renewed_at_ms", "ended_at_ms")
+    times = ("began_at_ms", "renewed_at_ms")
     return replace(
-        _moved(record, move, "floor_at_ms"),
+        record,
         hold=record.hold and _moved_hold(record.hold, move),
         rollout=record.rollout and _moved_rollout(record.rollout, move),
         probation=_moved(record.probation, move, "began_at_ms"),

@@ -33,7 +33,7 @@ _SCENARIOS = (
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),
     *("habits", "cut_off_turns", "catching_up", "failing_releases"),
-    *("missing_formats", "converting_back"),
+    *("missing_formats", "converting_back", "clock_steps"),
 )
 _OF_SERVERS = ("asgi", "aiohttp", "shutdown", "warm_up")
 _OF_RUNTIME = (*(f"integrations/test_{name}.py" for name in _OF_SERVERS), "runtime")

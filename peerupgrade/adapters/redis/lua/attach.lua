@@ -53,7 +53,10 @@ local function begin_quarantine()
   own._incarnations = skip_forgotten_numbers(own._incarnations or '0')
   -- The id of a quarantine is its end, unless the clock was set back: ids must rise.
   local last, until_ms = quarantine_wait(), now_ms + request.quarantine_ms
-  put_quarantine(math.max(last.id + 1, until_ms), math.max(last.until_ms + 1, until_ms))
+  -- Partitions order records by this id, also if the store has forgotten the last one.
+  local is_own_store = (record.partitions or '1') == '1' and (record.layout or '0') == '0'
+  local known_id = is_own_store and 0 or record.verification
+  put_quarantine(math.max(last.id + 1, known_id + 1, until_ms), math.max(last.until_ms + 1, until_ms))
   put({
     _incarnations = own._incarnations,
     _unverified_identity = identity,
