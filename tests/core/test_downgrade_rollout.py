@@ -49,7 +49,7 @@ def test_only_the_rollout_begins_if_the_acting_version_is_low_enough():
     shown = view("1.0", rollout=begun.rollout)
     assert next_decision(shown, shown.now_ms, MasterKnowledge()) is None, "no raise"
     raising = view("1.0", rollout=begun.rollout, floor=V("2.0"))
-    assert next_decision(raising, 1, MasterKnowledge()).record.floor == V("1.0")
+    assert next_decision(raising, raising.now_ms, MasterKnowledge()).record.floor == V("1.0")
 
 
 def test_members_get_the_build_that_they_had():
