@@ -29,6 +29,8 @@ READS = (
     requests.Scan,
     requests.Audit,
 )
+# The story with crash points has no jobs. That of several programs kills and pauses their nodes.
+OF_JOBS = (requests.OfferJobs, requests.HoldJob)
 # What leaves nothing behind that outlives the process.
 PASSING = (
     effects.CallStore,
@@ -56,7 +58,7 @@ def any_of(kind):
 def test_every_effect_and_request_is_a_crash_point_or_has_no_effects():
     for kind in set(get_args(effects.Effect)) - set(PASSING):
         assert deed(any_of(kind)) in DEEDS
-    for kind in set(get_args(requests.Request)) - {Commit, *NOT_A_NODES, *READS}:
+    for kind in set(get_args(requests.Request)) - {Commit, *NOT_A_NODES, *READS, *OF_JOBS}:
         assert deed(CallStore(Requester.MEMBERSHIP, any_of(kind), 1)) in DEEDS
     for kind in READS:
         assert deed(CallStore(Requester.MEMBERSHIP, any_of(kind), 1)) == ""
