@@ -27,7 +27,7 @@ from peerupgrade.core.mastership.election import Mastership
 from peerupgrade.core.mastership.job_holding import JobHolding
 from peerupgrade.core.mastership.job_plan import NO_JOBS
 from peerupgrade.core.mastership.master import Master
-from peerupgrade.core.mastership.master_jobs import MasterJobs
+from peerupgrade.core.mastership.master_jobs import MasterJobs, remember_jobs
 from peerupgrade.core.mastership.observers import may_elect_observer
 from peerupgrade.core.mastership.pauses import Quarantine
 from peerupgrade.core.membership.config import NodeConfig
@@ -53,6 +53,7 @@ from peerupgrade.core.messages.replies import (
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
 from peerupgrade.core.model.checks import Check
+from peerupgrade.core.model.job_locks import PastJobs
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord, is_newer
@@ -114,7 +115,10 @@ class NodeCore:
     _gossip_read_s: float = -inf  # time of the last read that gossip caused
 
     def __post_init__(self) -> None:
-        disk = Persistence(self.initial_state, self.rng, self.timers)
+        state = self.initial_state
+        if state.past_jobs is None and self.config.takes_job_locks:
+            state = replace(state, past_jobs=PastJobs(self.config.installed))
+        disk = Persistence(state, self.rng, self.timers)
         self.membership = Membership(self.config, disk, self.rng, self.timers)
         self.session = Session(self.membership)
         self.mastership = Mastership(
@@ -254,7 +258,9 @@ class NodeCore:
         stays = bool(master.epoch) and self._handover(now) is None
         effects = self.jobs.reconcile(now, membership, mastership, master, stays=stays)
         mastership.has_running_jobs = self.jobs.needs_masters_lock(master)
-        return effects + self.jobs.report(now, membership) if membership.process.jobs else effects
+        if membership.process.jobs:
+            effects += self.jobs.report(now, membership) + remember_jobs(membership)
+        return effects
 
     def _job_ended(
         self, now: float, event: inputs.MasterJobExited | inputs.MasterJobEnded

@@ -105,7 +105,7 @@ from peerupgrade.core.messages.requests import (
     TakeSlot,
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
-from peerupgrade.core.model.job_locks import JobLock
+from peerupgrade.core.model.job_locks import JobLock, JobPair
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import (
     Crash,
@@ -585,7 +585,7 @@ def _snapshot(
         stopped=_noted(fields, "_stopped", tuple[StoppedNode, ...]) or (),
         served=_noted(fields, "_served", tuple[ServedRelease, ...]) or (),
         job_locks=_noted(fields, "_job_locks", dict[str, JobLock]) or {},
-        jobs_side_by_side=_noted(fields, "_jobs_side_by_side", tuple[str, ...]) or (),
+        jobs_side_by_side=_noted(fields, "_jobs_side_by_side", tuple[JobPair, ...]) or (),
         bake_due_ms=_number(fields, "_bake_due_ms"),
     )
 

@@ -8,6 +8,9 @@ Members announce the names of their hooks, but not which program they are. Diffe
 one release must belong to different programs. Between two releases, a function may just have been
 renamed, and must not run twice. So a hook is open only while its release knows all hooks that its
 version has begun.
+
+A `before` hook that has begun stays open when its program stops, as for a restart. It has not been
+removed from the code if a member that lacks it, with the same release, was there when it began.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from peerupgrade.core.data.migrations import may_run
 from peerupgrade.core.data.progress import begun_hooks, due_hooks, has_command, hook_versions
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.hook_names import named_hooks
-from peerupgrade.core.model.hooks import HookState, Job
+from peerupgrade.core.model.hooks import HookPhase, HookState, Job
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
@@ -114,9 +117,29 @@ def _work(snapshot: Snapshot) -> _Work:
         for hook in known & unfinished
         if not may_be_renamed(hook, known)
     )
+    open_hooks |= _interrupted(snapshot, job, named)  # mutant: R91 interrupted
     left = {hook.version for hook in (*unfinished, *begun) if not hook.finished} | nameless
     done = {hook.version for hook in named} - left
     return _Work(due_hooks(snapshot) - done, open_hooks)  # mutant: R91 done
+
+
+def _interrupted(snapshot: Snapshot, job: Job, named: set[HookState]) -> set[HookState]:
+    """Return the unfinished `before` hooks of programs that have no serving member now."""
+    offers = groups.grouped(snapshot, _release_and_offer, job).items()
+    keys, interrupted = {hook.key for hook in named}, set()
+    for hook in begun_hooks(snapshot) if job.phase is HookPhase.BEFORE else ():
+        if hook.finished or hook.is_command or hook.key in keys:
+            continue
+        others = (
+            snapshot.members[name]
+            for (release, offer), names in offers
+            if release == job.upto and offer.named
+            for name in names
+        )
+        # mutant: R91 removed
+        if any(member.joined_at_ms < hook.started_at_ms for member in others):
+            interrupted.add(HookState(hook.phase, hook.version, hook.name))
+    return interrupted
 
 
 def _release_and_offer(job: Job, member: Member) -> tuple[Version, _Offer] | None:

@@ -101,7 +101,11 @@ def _absence(
     able = [member for member in living if runnable_jobs(member)]
     if not able and any(map(_is_on_its_way, living)):
         note = "each node that could run it is starting, stopping or being upgraded"
-        return Absence.WAITING, note, "wait; the job begins after the application's startup"
+        return (
+            Absence.WAITING,
+            note,
+            "wait; the job begins once such a node serves",
+        )
     names = names_in_prose([member.id for member in able or holders])
     if not able:
         note = f"only {names} can run it, and no such node is in service"

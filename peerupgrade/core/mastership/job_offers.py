@@ -14,7 +14,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from math import inf
 
-from peerupgrade.core.mastership.job_plan import JobPlan
+from peerupgrade.core.mastership.job_plan import NO_JOBS, JobPlan
 from peerupgrade.core.mastership.pauses import RETRY_S
 from peerupgrade.core.messages.effects import CallStore, Effect, Requester
 from peerupgrade.core.messages.replies import JobsOffered, Reply
@@ -51,6 +51,12 @@ class JobOffers:
         locks = snapshot.job_locks.items()
         locked = frozenset(name for name, lock in locks if snapshot.now_ms < lock.until_ms)
         return JobOffers(epoch, elsewhere=locked, _calls=self._calls)  # mutant: R90 earlier
+
+    def is_clear_of(self, plan: JobPlan) -> bool:
+        """False while a job may still be ending elsewhere that a new one could be renamed from."""
+        if plan is NO_JOBS:  # the master has not planned yet
+            return not self.elsewhere
+        return self.elsewhere.isdisjoint(plan.held_back)  # mutant: R90 former self
 
     def reconcile(
         self, now: float, token: str, plan: JobPlan, kept: AbstractSet[str], *, may_add: bool

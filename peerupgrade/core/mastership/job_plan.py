@@ -5,8 +5,8 @@ Theory of operation: every job that a member could run now may be offered, with 
 Members do not say which program they are. If one release has the job "send" and the next one has
 "deliver" instead, these may be two programs, or the same work under a new name, which must not be
 done twice. Then only the jobs of the master or of the higher rank run, until the releases are the
-same. There is no such doubt about jobs that were seen side by side within one release, so the store
-remembers their names.
+same. Two things remove that doubt. The store remembers which jobs were seen side by side within one
+release, and a node with a disk remembers which jobs it had with the older release.
 
 Older releases of peerupgrade know no job locks, and begin their jobs as soon as they are master. So
 the jobs of such members are reserved: they are not offered, and the master keeps its own lock until
@@ -16,8 +16,7 @@ the job locks from before their arrival are released.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from collections.abc import Set as AbstractSet
-from itertools import combinations
+from itertools import combinations, product
 from typing import NamedTuple
 
 import msgspec
@@ -26,7 +25,7 @@ from msgspec import Struct
 from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.mastership.job_runs import ROUND_MS, failing_runs, has_failing_runs
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.job_locks import Offers
+from peerupgrade.core.model.job_locks import JobPair, Offers
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.service import runnable_jobs
 from peerupgrade.core.model.snapshot import Snapshot
@@ -48,13 +47,13 @@ class JobPlan(Struct, frozen=True):
         offers: What it offers, unless it runs the job itself.
         reserved: The jobs of members with an older release of peerupgrade.
         held_back: The jobs that may be another release's jobs under other names.
-        side_by_side: The jobs that are known to belong to different programs, sorted.
+        side_by_side: The pairs of jobs that are known to belong to different programs, sorted.
     """
 
     offers: Offers = msgspec.field(default_factory=dict)
     reserved: frozenset[str] = frozenset()
     held_back: frozenset[str] = frozenset()
-    side_by_side: tuple[str, ...] = ()
+    side_by_side: tuple[JobPair, ...] = ()
 
 
 NO_JOBS = JobPlan()
@@ -67,7 +66,7 @@ def job_set_of(member: Member) -> JobSet | None:
 
 
 def plan_jobs(
-    snapshot: Snapshot, now_ms: int, liveness: Liveness, side_by_side: Iterable[str] = ()
+    snapshot: Snapshot, now_ms: int, liveness: Liveness, side_by_side: Iterable[JobPair] = ()
 ) -> JobPlan:
     """Return the plan. `side_by_side` comes from the last one, which the store may not have yet."""
     sets = groups.grouped(snapshot, job_set_of)
@@ -75,11 +74,20 @@ def plan_jobs(
         return NO_JOBS
     known = {*side_by_side, *snapshot.jobs_side_by_side}  # mutant: R90 remembered
     for one, other in combinations(sets, 2):
-        if one.installed == other.installed and _own(one, other) and _own(other, one):
-            known |= _own(one, other) | _own(other, one)
+        if one.installed == other.installed:
+            known |= _pairs(one, other)
+
+    def may_be_renamed(one: JobSet, other: JobSet) -> bool:
+        older, newer = sorted((one, other), key=lambda jobs: jobs.installed)
+        pairs = _pairs(older, newer)
+        if not pairs or not pairs.isdisjoint(known):
+            return False
+        members = map(snapshot.members.__getitem__, sets[newer])
+        return not any(_was_other_program(member, older, newer) for member in members)
+
     master, chosen = snapshot.record.master, list[JobSet]()
     for jobs in sorted(sets, key=lambda jobs: (master in sets[jobs], jobs), reverse=True):
-        if not any(_may_be_renamed(jobs, other, known) for other in chosen):  # mutant: R90 renamed
+        if not any(may_be_renamed(jobs, other) for other in chosen):  # mutant: R90 renamed
             chosen.append(jobs)
     running = {name for jobs in chosen for name in jobs.names}
     reserved = _reserved(snapshot, liveness)
@@ -97,16 +105,18 @@ def plan_jobs(
     )
 
 
-def _own(jobs: JobSet, other: JobSet) -> set[str]:
-    return set(jobs.names) - set(other.names)
+def _pairs(one: JobSet, other: JobSet) -> set[JobPair]:
+    """Return the pairs of a job that only one set has and a job that only the other has."""
+    pairs = product({*one.names} - {*other.names}, {*other.names} - {*one.names})
+    return {(min(pair), max(pair)) for pair in pairs}
 
 
-def _may_be_renamed(one: JobSet, other: JobSet, side_by_side: AbstractSet[str]) -> bool:
-    """True if a newer release lacks a job of an older one, and has only unknown jobs instead."""
-    older, newer = sorted((one, other), key=lambda jobs: jobs.installed)
-    added = _own(newer, older)
-    is_exchange = older.installed != newer.installed and bool(added and _own(older, newer))
-    return is_exchange and added.isdisjoint(side_by_side)
+def _was_other_program(member: Member, older: JobSet, own: JobSet) -> bool:
+    """True if a member remembers the time of the older release, and did not have its jobs then."""
+    past = member.past_jobs
+    if past is None or past.since > older.installed:
+        return False
+    return ({*older.names} - {*own.names}).isdisjoint(past.names)  # mutant: R90 other program
 
 
 def _reserved(snapshot: Snapshot, liveness: Liveness) -> frozenset[str]:

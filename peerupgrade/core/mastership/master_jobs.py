@@ -119,17 +119,19 @@ class MasterJobs:
         if term != self.offers.epoch:
             self.offers = self.offers.begin(term, master.snapshot)
         offers: list[Effect] = []
+        may_add = self.offers.is_clear_of(master.job_plan)
         if term:
             # A master that cannot run its own jobs hands its role over, unless a hook keeps it.
             has_hook = master.hooks.is_running or bool(master.hooks.failure)
             kept = {*(own if has_hook else membership.process.jobs), *self.running}
             offers = self.offers.reconcile(
-                now, mastership.token, master.job_plan, kept, may_add=now >= safe_s
+                now, mastership.token, master.job_plan, kept, may_add=may_add and now >= safe_s
             )
         begins_s = self._hesitate(now, mastership, master, safe_s if own else inf)
         permits = self._permits_by_job_locks(membership, own)
         if now >= begins_s:
-            permits |= self._permits_as_master(now, mastership, master, own)
+            names = tuple(name for name in own if may_add or name in self.running)
+            permits |= self._permits_as_master(now, mastership, master, names)
         permits = {name: permit for name, permit in permits.items() if now < permit.until_s}
         effects = self._run_only(now, permits) + self.holding.maintain(now, self.running)
         wakes = [safe_s, begins_s, self.offers.asks_s, self.holding.next_extension_s]
@@ -211,6 +213,16 @@ class MasterJobs:
                 self.account.began(now, permit.zero_ms, name)
                 effects.append(RunMasterJob(name, permit.epoch))
         return effects
+
+
+def remember_jobs(membership: Membership) -> list[Effect]:
+    """Save the names of new jobs on the node's disk; `job_plan` says why."""
+    state, jobs = membership.disk.newest, membership.process.jobs
+    past = state.past_jobs
+    if past is None or membership.saving or not membership.registered or {*jobs} <= {*past.names}:
+        return []
+    past = replace(past, names=tuple(sorted({*past.names, *jobs})))
+    return membership.disk.save(replace(state, past_jobs=past))  # mutant: R90 past
 
 
 def _may_begin_at_s(master: Master, mastership: Mastership) -> float:

@@ -159,9 +159,11 @@ def may_catch_up(config: NodeConfig, saved: PersistedState) -> bool:
 
 def _announced(config: NodeConfig, saved: PersistedState) -> dict[str, Any]:
     """Return the fields of a member's registration that come from its configuration."""
+    past = saved.past_jobs
     return {
         **config.profile_fields(),
         "catches_up": may_catch_up(config, saved),
+        "past_jobs": past if past is not None and past.since < config.installed else None,
         "id": config.id,
         "installed": config.installed,
         "lowest": config.lowest,

@@ -28,6 +28,7 @@ from peerupgrade.core.messages.requests import Request, StoredDocument
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import Job
+from peerupgrade.core.model.job_locks import PastJobs
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnProgress
 from peerupgrade.core.model.versions import Behaviour, Version
@@ -56,6 +57,8 @@ class PersistedState(Struct, frozen=True):
     trusts_probes: Annotated[bool, levels.ANY] = False
     # The newest release that it has served with, since a rollback last took one away (R84).
     newest_release: Annotated[Version | None, levels.ANY] = None
+    # Shows whether a new job can be a renamed one (R90). Older releases drop it.
+    past_jobs: Annotated[PastJobs | None, levels.ANY] = None
 
 
 class Requester(StrEnum):

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model.holds import Freeze
-from peerupgrade.core.model.job_locks import Offers
+from peerupgrade.core.model.job_locks import JobPair, Offers
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
     Health,
@@ -328,7 +328,7 @@ class OfferJobs(Struct, frozen=True):
     epoch: int
     number: int
     jobs: Offers
-    side_by_side: tuple[str, ...] = ()
+    side_by_side: tuple[JobPair, ...] = ()
 
 
 class HoldJob(Struct, frozen=True):

@@ -15,8 +15,18 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from peerupgrade.core.model.versions import Version
+
 # The jobs that are on offer, each with the nodes that may not have it because it fails there.
 Offers: TypeAlias = Mapping[str, tuple[str, ...]]
+JobPair: TypeAlias = tuple[str, str]  # the names of two jobs, sorted
+
+
+class PastJobs(Struct, frozen=True):
+    """All jobs that a node has had since it ran the release `since`, as its disk remembers them."""
+
+    since: Version
+    names: tuple[str, ...] = ()
 
 
 class JobLock(Struct, frozen=True):

@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from peerupgrade.core.model import levels
+from peerupgrade.core.model.job_locks import PastJobs
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.networks import may_be_same, network_of
 from peerupgrade.core.model.notes import HealthWait, SwitchObstacle, read_failure, read_wait
@@ -170,6 +171,7 @@ class Profile(Struct, frozen=True, kw_only=True):
     reversible: Annotated[Mapping[str, tuple[Version, ...]] | None, levels.ANY] = None
     # Whether its release of peerupgrade runs jobs on other nodes than the master (R90).
     takes_job_locks: Annotated[bool, levels.ANY] = False
+    past_jobs: Annotated[PastJobs | None, levels.ANY] = None  # None without an earlier release
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.hooks import HookState
-from peerupgrade.core.model.job_locks import JobLock
+from peerupgrade.core.model.job_locks import JobLock, JobPair
 from peerupgrade.core.model.member import (
     Crash,
     Member,
@@ -94,7 +94,7 @@ class Snapshot(Struct, frozen=True, dict=True):
     stopped: tuple[StoppedNode, ...] = ()  # oldest first; some may have expired
     served: tuple[ServedRelease, ...] = ()
     job_locks: Mapping[str, JobLock] = msgspec.field(default_factory=dict)  # some may have expired
-    jobs_side_by_side: tuple[str, ...] = ()  # as of the latest `OfferJobs`
+    jobs_side_by_side: tuple[JobPair, ...] = ()  # as of the latest `OfferJobs`
     quarantine_wait: QuarantineWait | None = None
     is_change_unnoticed: bool = (
         False  # the store is unverified, and its quarantine has yet to begin

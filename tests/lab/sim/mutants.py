@@ -117,6 +117,11 @@ MUTANTS = [
     Mutant("R90 remembered", "the job of a program that is behind stops", "set()"),
     Mutant("R91", "the hook of a second program is skipped", part="has_open"),
     Mutant("R91 dead", "no job runs while the only member with the hooks is dead", "False"),
+    Mutant("R90 former self", "a renamed job begins while its former self ends", "True"),
+    Mutant("R90 past", "a job runs beside its renamed self, which has forgotten it", "[]"),
+    Mutant("R90 other program", "a program's first job stops that of another", "False"),
+    Mutant("R91 interrupted", "a restart of its program skips a hook"),
+    Mutant("R91 removed", "a hook that was removed from the code blocks the raise", "True"),
     Mutant("R91 order", "hooks run out of order", "max(self.versions, default=None)"),
     Mutant(
         "R91 renamed", "a renamed hook runs twice", "open_hooks = frozenset(unfinished)", whole=True

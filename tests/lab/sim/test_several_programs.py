@@ -5,8 +5,8 @@ from random import Random
 import pytest
 
 from peerupgrade.core.mastership.job_offers import JobOffers
-from peerupgrade.core.messages.effects import CallLock, CallStore
-from peerupgrade.core.messages.inputs import Resign, Stop
+from peerupgrade.core.messages.effects import CallLock, CallStore, PersistedState
+from peerupgrade.core.messages.inputs import Stop
 from peerupgrade.core.messages.requests import HoldJob, OfferJobs
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.formats.programs import VERSIONS
@@ -203,20 +203,39 @@ def test_a_failing_job_visits_each_node_once_in_a_round():
     assert cluster.holder is first
 
 
-def test_a_renamed_job_never_runs_beside_its_former_self():
-    cluster = Cluster(Program("web", [("send",), ("deliver",)]), web=3)
+def replace_with_next(cluster, machine, *, keeps_disk):
+    if not keeps_disk:
+        cluster.stop(machine, leave=True)
+        machine.disk = PersistedState()
     cluster.release = 1
-    for machine in cluster.nodes_of("web"):
-        cluster.world.restart(machine, 1)
-        cluster.world.run_for(10.0, lambda: len(cluster.placed) > 1)
-        assert cluster.placed == {"deliver": "web"}
+    cluster.world.restart(machine, 1)
 
 
-def test_jobs_that_have_run_side_by_side_go_on_while_one_program_is_ahead():
-    cluster = web_and_workers()
+@pytest.mark.parametrize("keeps_disk", [False, True])
+@pytest.mark.parametrize("order", [("web", "worker"), ("worker", "web")])
+@pytest.mark.parametrize("web_jobs", [(), ("a",)])
+def test_a_renamed_job_never_runs_beside_its_former_self(web_jobs, order, keeps_disk):
+    worker = Program("worker", [("send",), ("deliver",)])
+    cluster = Cluster(program("web", *web_jobs), worker, worker=3)
+    for machine in (machine for name in order for machine in cluster.nodes_of(name)):
+        replace_with_next(cluster, machine, keeps_disk=keeps_disk)
+        assert not cluster.world.run_for(10.0, lambda: {"send", "deliver"} <= cluster.placed.keys())
+        assert {"send", "deliver"} & cluster.placed.keys()
+        assert not keeps_disk or {*web_jobs} <= cluster.placed.keys()
+    assert cluster.placed.keys() == {"deliver", *web_jobs}
+
+
+def test_the_first_job_of_a_program_does_not_stop_that_of_another():
+    cluster = Cluster(Program("web", [(), ("a",)]), program("worker", JOB))
     cluster.upgrade("web")
-    cluster.world.feed(cluster.master, Resign())
-    cluster.run(20.0)
+    cluster.run(10.0)
+    assert cluster.placed == {"a": "web", JOB: "worker"}
+
+
+def test_jobs_that_have_run_side_by_side_go_on_while_new_containers_are_ahead():
+    cluster = web_and_workers()
+    replace_with_next(cluster, cluster.master, keeps_disk=False)
+    cluster.world.run_for(20.0)
     assert cluster.placed == {"a": "web", "b": "web", JOB: "worker"}
 
 
@@ -243,6 +262,39 @@ def test_each_program_runs_its_hook_of_the_same_version(phase):
     cluster.upgrade("web", "worker")
     cluster.settle()
     assert sorted(hook.split()[-1] for hook in cluster.finished_hooks()) == ["web", "worker"]
+
+
+def with_failing_second_hook():
+    """Return a cluster in which the web server's hook has finished, and the worker's has failed."""
+    hook = {"before": ("2.0",)}
+    cluster = Cluster(program("worker", **hook), program("web", "a", **hook))
+    cluster.upgrade("web")
+    (worker,) = cluster.nodes_of("worker")
+    worker.callback_hangs_s = 5.0
+    cluster.upgrade("worker")
+    steps = cluster.world.store.state.steps
+    cluster.expect(lambda: len(steps) == 2, "both hooks")
+    worker.hook_fails = 1000
+    cluster.run(10.0)
+    assert cluster.finished_hooks() == ["before 2.0 web"]
+    return cluster
+
+
+def test_a_hook_that_has_begun_holds_the_raise_while_its_program_is_stopped():
+    cluster = with_failing_second_hook()
+    cluster.scale("worker", 0)
+    cluster.run(30.0)
+    assert str(cluster.world.acting) == "1.0"
+    cluster.scale("worker", 1)
+    cluster.settle()
+    assert len(cluster.finished_hooks()) == 2
+
+
+def test_a_failing_hook_may_still_be_removed_by_a_new_build_of_the_same_version():
+    cluster = with_failing_second_hook()
+    cluster.scale("worker", 0)
+    cluster.deploy("web")
+    cluster.settle()
 
 
 @pytest.mark.parametrize("phase", ["before", "migrations"])

@@ -158,6 +158,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         StoreState.writers, Snapshot.failed_member, StoreState.failed_member,
         Snapshot.served, StoreState.served, Snapshot.job_locks, StoreState.job_locks,
         StoreState.offered, Snapshot.jobs_side_by_side, Profile.takes_job_locks,
+        Profile.past_jobs, PersistedState.past_jobs,
         Snapshot.stopped, StoreState.stopped, ClusterRecord.awaited, MemberChanged.stopped,
         Member.is_upgraded_in_place, Admit.is_upgraded_in_place, PersistedState.oldest_release,
         ClusterRecord.withdrawn_revision, Probation.began_at_ms, Probation.formats,
