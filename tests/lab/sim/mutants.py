@@ -504,7 +504,7 @@ MUTANTS = [
         "software replaced during a standby admission is not admitted again",
         part="admit_again",
     ),
-    Mutant("R31t", "a member suspended for its version gets no turn", part="is_below_acting"),
+    Mutant("R31t", "a member suspended for its version gets no turn", part="needs_release"),
     Mutant("R31l", "a standby member cannot leave for its turn", "False"),
     Mutant("R31u", "the slot of a standby member is never returned", "False"),
     Mutant("R2d", "a downgrade although newer records exist", "False"),

@@ -24,7 +24,7 @@ OLD, NEW, NEXT = range(3)  # each release supports the one before
 @pytest.mark.parametrize(
     ("seed", "what"),
     [
-        (3, "a program stayed down that would have served without the store"),
+        (0, "a program stayed down that would have served without the store"),
         (10, "a host stayed down although another one served with its release"),
         (1, "a host stayed down after an orderly restart"),
     ],
