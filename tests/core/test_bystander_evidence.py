@@ -219,3 +219,10 @@ def test_a_member_that_fails_after_the_first_turn_is_not_excused_by_the_next():
 def test_a_member_that_serves_with_a_rejected_release_does_not_show_that_the_old_one_works():
     members, back = (brought("a"), BROKEN, member("c", "1.5")), rollout(excused=(), rollback=True)
     assert is_old_release_down(view(*members, rollout=back, rollout_end=REJECTED), ALL_ALIVE)
+
+
+@pytest.mark.parametrize(("skipped", "failed"), [((), {"b"}), (("b",), set())])
+def test_a_skipped_member_is_no_bystander(skipped, failed):
+    under_way = rollout(excused=(), skipped=skipped)
+    shown = view(brought("a"), member("b", health=health()), rollout=under_way)
+    assert failed_bystanders(shown) == failed

@@ -75,8 +75,9 @@ def test_a_skip_must_not_let_the_last_host_go_while_the_other_stays_down(changes
         (at(TurnStep.VERIFY, TurnState.FAILED), True),
         (at(TurnStep.RESTART), False),
         (at(TurnStep.RESTART, TurnState.FAILED), False),
+        (at(TurnStep.RESTART, TurnState.WAITING), True),
     ],
-    ids=["not installed", "installing", "has started", "restarting", "does not start"],
+    ids=["not installed", "installing", "has started", "restarting", "does not start", "by hand"],
 )
 def test_the_other_host_may_be_skipped_in_its_turn_if_it_will_come_back(progress, is_advised):
     shown = view(member("a", turn_progress=progress), member("b"), rollout=rollout(turn("a")))

@@ -184,3 +184,24 @@ def test_the_placeholder_for_a_working_release_is_never_taken_for_a_version():
 
 def test_advice_is_not_completed_before_the_cluster_has_formed():
     assert offered(snapshot(record(None), member("a")), ROLL_BACK) == (ROLL_BACK,)
+
+
+@pytest.mark.parametrize(
+    ("step", "state", "is_offered"),
+    [
+        (TurnStep.RESTART, TurnState.FAILED, True),
+        (TurnStep.RESTART, TurnState.RUNNING, False),
+        (TurnStep.INSTALL, TurnState.FAILED, False),
+    ],
+)
+def test_such_a_repair_may_be_given_up_once_its_whole_release_has_failed(step, state, is_offered):
+    repair = at(step, state, version=V("1.0"), before=V("2.0"), restores=True, replaces_half=True)
+    turns = turn("a", abandoned=True, restores=True), turn("gone", id="3.11")
+    shown = cluster(member("a", "2.0", turn_progress=repair), rollout=rollout(*turns))
+    way = run(Act.ABORT, "--now")
+    assert offered(shown, way) == ((way,) if is_offered else ())
+
+
+def test_advice_in_words_is_not_judged_as_the_command_that_it_resembles():
+    way = replace(run(Act.RESUME), words="resume it on your platform")
+    assert offered(cluster(member("a")), way) == (way,)

@@ -179,3 +179,9 @@ def test_an_empty_store_has_no_members_in_a_rollout():
 
 def test_no_label_affects_the_order_unless_the_rollout_names_it():
     assert order(member("a"), member("b", labels={"": "1", "tier": "1"})) == ["a", "b"]
+
+
+def test_among_the_members_that_are_labelled_last_the_master_keeps_its_place():
+    last = {"labels": {"upgrade": "last"}}
+    shown = view(member("a", **last), member("b", **last), master="a")
+    assert [one.id for one in pending_members(shown)] == ["a", "b"]

@@ -107,3 +107,10 @@ def test_a_node_that_no_longer_has_a_prepare_step_shows_no_preparation():
 def test_a_skipped_node_does_not_show_the_failed_preparation_of_an_earlier_rollout():
     node = member("a", prepares=True, preparation=replace(NOT_PREPARED, turn="2.5"))
     assert rollout_view(view(node, rollout=LEFT_OUT)).members[0].turn_progress is None
+
+
+def test_the_estimate_has_no_bake_time_that_an_operator_has_ended():
+    bake = Bake(V("2.0"), NOW_MS - 1000, NOW_MS + 100_000)
+    members, done = [brought("a", bake_ms=600_000)], rollout(**ONE_MINUTE_EACH)
+    assert remaining_s(*members, rollout=done, bake=bake) == 100
+    assert remaining_s(*members, rollout=done, bake=replace(bake, is_over=True)) == 1

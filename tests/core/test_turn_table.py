@@ -851,3 +851,12 @@ def test_a_late_host_that_has_read_nothing_yet_reads_the_cluster():
     made = lagging()
     made.membership.snapshot = None
     assert (does(made), made.membership.wants_snapshot) == ("nothing", True)
+
+
+def test_a_node_without_a_store_does_not_go_on_with_a_task_that_it_has_not_begun():
+    made = unheard(task(LEAVE), replace(TURN, task="restart"), is_cut_off=True)
+    assert saves(made).gave_up
+
+
+def test_a_node_whose_absence_the_store_knows_installs_without_it():
+    assert does(node(at(LEAVE), is_cut_off=True)) == "install running 2.0"
