@@ -68,9 +68,7 @@ def progress_text(one: CollectionProgress) -> str:
         formats = ", ".join(map(plain, sorted(one.records_by_format)))
         phrases.append(f"in format {formats}, not used by any member at the acting version")
     elif one.to_convert or one.parked:
-        # Parked records count as progress, although they keep their format.
-        done = "tried for" if one.parked else "in"
-        phrases.append(f"{progress_bar(one.progress)} {done} format {plain(one.format)}")
+        phrases.append(f"{progress_bar(one.progress)} in format {plain(one.format)}")
     else:
         phrases.append(f"all in format {plain(one.format)}")
     if one.remaining_s is not None:
