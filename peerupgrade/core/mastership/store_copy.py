@@ -48,6 +48,13 @@ class StoreCopy:
             return False
         if read.now_ms < self.snapshot.now_ms:  # mutant: R95 master
             return True
+        # If it has gone back and returned since, only the leases renewed meanwhile show that.
+        known = self.snapshot.members
+        if any(  # mutant: R95 returned
+            name in known and 0 < member.lease_until_ms < known[name].lease_until_ms - STEP_MS
+            for name, member in read.members.items()
+        ):
+            return True
         passed_ms = (now - self.read_at_s) * 1000
         return read.now_ms - self.snapshot.now_ms > passed_ms * _DRIFT + _JUMP_MS
 

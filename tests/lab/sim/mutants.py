@@ -16,6 +16,7 @@ MUTANTS = [
     Mutant("R95 patience", "a node waits an hour to join an unverified store", "left_ms / 1000"),
     Mutant("R95 converter", "a dead converter keeps its share for an hour", "checkpoint.until_ms"),
     Mutant("R95 record", "a bake time or a hold lasts an hour longer", "False"),
+    Mutant("R95 returned", "a living member is excluded after two steps", "False"),
     Mutant("R95 master", "the master excludes nobody for an hour", "False"),
     Mutant("R95 stamps", "a node that has just stopped seems long gone", part="is_set_back"),
     Mutant("R95 era", "partitions ignore the records of a restored store", part="known"),

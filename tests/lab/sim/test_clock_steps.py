@@ -146,3 +146,9 @@ def test_neither_an_outage_nor_a_frozen_cluster_is_taken_for_a_step():
     cluster.run(10.0)
     assert cluster.store.verified_record is not None
     assert cluster.count("clock stepped") == 0
+
+
+def test_no_living_member_is_excluded_if_the_clock_goes_back_and_returns_between_two_reads():
+    coverage = Coverage()
+    ClockSteps(child(122000041, "clock"), coverage).play()
+    assert any(name.startswith("S80") for name in coverage.exercised)
