@@ -41,10 +41,14 @@ def quarantine_end_ms(id_: int, wait: QuarantineWait | None) -> int:
 
 
 class ForwardStep(Struct, frozen=True):
-    """A step of at most `size_ms`, some time after the store's clock has shown `after_ms`."""
+    """A step of at most `size_ms`, some time after the store's clock has shown `after_ms`.
+
+    Right after the step, that clock has shown at least `least_ms` more.
+    """
 
     after_ms: int
     size_ms: int
+    least_ms: int = STEP_MS
 
 
 @dataclass(slots=True)
@@ -73,7 +77,7 @@ class ClockWatch:
         size_ms = most_ms + (self.step.size_ms if self.step is not None else 0)
         has_stepped = self._read_ms > 0 and least_ms > STEP_MS  # mutant: R96 notice
         if has_stepped:
-            self.step = ForwardStep(self._read_ms, size_ms)
+            self.step = ForwardStep(self._read_ms, size_ms, int(least_ms))
         elif self.step is not None and passed_ms < -STEP_MS:
             self.step = ForwardStep(read_ms - size_ms, size_ms) if size_ms > STEP_MS else None
         self._asked_s, self._replied_s, self._read_ms = asked_s, replied_s, read_ms

@@ -25,7 +25,9 @@ _Part = TypeVar("_Part", bound="Struct | None")
 
 def is_due(step: ForwardStep, record: ClusterRecord, now_ms: int) -> bool:
     """True unless a master has moved the waits for a step, which every node notices by itself."""
-    return record.stepped_at_ms <= step.after_ms + STEP_MS < now_ms  # mutant: R96 once
+    # An earlier step may have left a later time than `after_ms`, if the clock has gone back since.
+    is_new = record.stepped_at_ms <= step.after_ms + step.least_ms
+    return is_new and step.after_ms + STEP_MS < now_ms  # mutant: R96 once
 
 
 def after_step_forward(snapshot: Snapshot, step: ForwardStep, now_ms: int) -> ClusterRecord:

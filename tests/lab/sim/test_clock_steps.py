@@ -152,3 +152,9 @@ def test_no_living_member_is_excluded_if_the_clock_goes_back_and_returns_between
     coverage = Coverage()
     ClockSteps(child(122000041, "clock"), coverage).play()
     assert any(name.startswith("S80") for name in coverage.exercised)
+
+
+def test_a_step_is_not_taken_for_an_earlier_one_that_was_undone():
+    coverage = Coverage()
+    ClockSteps(child(122000186, "clock"), coverage).play()
+    assert coverage.exercised["S81 a step of the store's clock shortens no wait"]
