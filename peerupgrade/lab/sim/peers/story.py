@@ -263,7 +263,10 @@ class PeerStory:
             others = {name: facts for name, facts in truth.items() if name != watcher.name}
             if len(truth) < _NODES or listed != others:
                 return f"S59: {watcher.name} keeps offering {listed}"
-        return "" if self.world.jobs.running else "S61: no node runs the job"
+        # A job lock only bridges the time until the role of master has come to the job.
+        is_on_master = any(one.node and one.node.master.epoch for one in self.world.jobs.running)
+        has_lock = any(one.node and one.node.jobs.holding.locks for one in self.world.jobs.running)
+        return "" if is_on_master and not has_lock else "S61: the master does not run the job"
 
 
 def _offered(watcher: Machine) -> dict[str, Peer]:
