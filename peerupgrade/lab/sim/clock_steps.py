@@ -146,6 +146,8 @@ class ClockSteps(Script):
         elif fault == "restarts" and machine.membership.operating is not None:
             world.feed(machine, Stop(leave=True, is_expected_back=True))
             self._expect(lambda: machine.node is None, f"{machine.name} does not stop", "S80")
+            if machine.name == CONTAINER:  # an ephemeral node keeps nothing on a disk
+                machine.disk, machine.disk_lost = PersistedState(), True
             self._start(machine)
         elif fault == "is replaced" and machine.name == CONTAINER:
             self._replace(machine)
