@@ -98,6 +98,16 @@ async def test_a_member_keeps_one_lease_and_no_time_in_the_future(line):
     await line.compare()
 
 
+async def test_a_lease_that_was_missed_under_a_wrong_clock_is_forgotten(line):
+    line.now_ms += HOUR_MS
+    line.elect("m2")
+    assert line.read().members["a"].missed_at_ms == line.now_ms
+    line.now_ms -= HOUR_MS
+    line.call(serves(line, "a", 1))
+    assert line.read().members["a"].missed_at_ms == 0
+    await line.compare()
+
+
 async def test_the_name_of_a_dead_member_is_free_after_one_lease_without_any_master(line):
     line.now_ms -= HOUR_MS
     for passed_ms, kind in ((0, Refused), (LEASE_MS - 1, Refused), (1, Admitted)):

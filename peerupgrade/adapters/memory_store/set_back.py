@@ -28,9 +28,10 @@ def pull_back_member(tx: Transaction, node_id: str) -> None:
     times = {name: now_ms for name in _STAMPS if getattr(member, name) > now_ms}
     if member.lease_until_ms > now_ms + member.lease_ms:
         times["lease_until_ms"] = now_ms + member.lease_ms
+    if "lease_until_ms" in times or member.missed_at_ms > now_ms:
+        times["missed_at_ms"] = 0  # or the next lease would count as missed before it has ended
     if times:  # mutant: R95 member
-        missed_ms = 0 if "lease_until_ms" in times else member.missed_at_ms
-        tx.state.members[node_id] = replace(member, missed_at_ms=missed_ms, **times)
+        tx.state.members[node_id] = replace(member, **times)
 
 
 def pull_back_notes(tx: Transaction) -> None:

@@ -158,3 +158,9 @@ def test_a_step_is_not_taken_for_an_earlier_one_that_was_undone():
     coverage = Coverage()
     ClockSteps(child(122000186, "clock"), coverage).play()
     assert coverage.exercised["S81 a step of the store's clock shortens no wait"]
+
+
+def test_a_lease_that_was_missed_under_a_wrong_clock_does_not_count_against_a_later_one():
+    coverage = Coverage()
+    ClockSteps(child(122000788, "clock"), coverage).play()
+    assert any(name.startswith("S80") for name in coverage.exercised)

@@ -19,6 +19,9 @@ local function pull_back_member(id, stored)
   if number_in(stored, 'lease_until_ms') > longest_ms then
     times.lease_until_ms, times.missed_at_ms = text(longest_ms), '0'
   end
+  if number_in(stored, 'missed_at_ms') > now_ms then
+    times.missed_at_ms = '0' -- or the next lease would count as missed before it has ended
+  end
   if not next(times) then
     return stored
   end
