@@ -241,6 +241,8 @@ class Operator:
                 return
             if before.act == Act.WAIT and self._was_overtaken(seen):
                 return  # a person reads the screen again
+            if before.act == Act.WAIT and self._was_released(seen, way):
+                return
             if following.act == Act.RESUME:  # a person sees to it that the repair has worked
                 self.world.run_for(_REPAIR_S)
             if following.act != Act.RESUME or self._pause() == pause:
@@ -265,6 +267,16 @@ class Operator:
             return False
         older = [one.id for one in seen.members.values() if one.installed < now.record.acting]
         return bool(older) and not any(name in now.members for name in older)
+
+    def _was_released(self, seen: Snapshot, way: Way) -> bool:
+        """True if the version has risen because somebody else has released a hold without end."""
+        now = self.state()
+        if not (is_formed(seen) and is_formed(now)) or now.record.acting <= seen.record.acting:
+            return False
+        hold = seen.record.hold
+        if hold is None or hold.until_ms or hold.release is not None:
+            return False
+        return now.record.hold is None and all(one.act != Act.RELEASE for one in (way, *way.then))
 
     def order(self, command: OperatorCommand) -> None:
         """Give a command, and raise its refusal."""
