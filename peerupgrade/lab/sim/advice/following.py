@@ -263,17 +263,16 @@ class Following:
         budget = rollout.strategy.budget if rollout and Act.CHANGE not in self._blamed else 0
         # The operator's own budget may allow it.
         is_chosen = rollout and (len(rollout.turns) > 1 or budget >= len(world.store.state.members))
-        others = set(world.machines.values()) - {machine, *self._failing()}
-        if any(map(self._seems_to_serve, others)):
+        lost = {one.name for one in (machine, *self._failing())}
+        if any(map(self._seems_to_serve, world.store.state.members.keys() - lost)):
             return
         if len(world.store.state.members) > 1 and not (is_chosen or world.is_bad(machine.version)):
             require(f"S66: {self._blamed} takes down {machine.name}, the last host that serves")
 
-    def _seems_to_serve(self, machine: Machine) -> bool:
+    def _seems_to_serve(self, name: str) -> bool:
         """True if nothing has shown the cluster yet that a host has failed or died."""
         state = self.world.store.state
-        if (member := state.members.get(machine.name)) is None:
-            return False
+        member = state.members[name]
         is_down = self._operator.why().liveness.of(member.id) is Verdict.DOWN
         return not is_down and condition_of(state.record, member) is MemberCondition.SERVING
 
