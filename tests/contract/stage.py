@@ -74,8 +74,8 @@ def plain(value, identity, now_s):
         return {key: plain(item, identity, now_s) for key, item in value.items() if key != "id"}
     if isinstance(value, list | tuple):
         return [plain(item, identity, now_s) for item in value]
-    if isinstance(value, str) and value.isdecimal() and len(value) == 13:
-        value = int(value)
+    if isinstance(value, str) and value.isdecimal() and len(value) > 7:
+        value = int(value)  # the history has its times, and epochs that follow the clock, as text
     if isinstance(value, int) and value > 10**12:
         return f"now + {round((value / 1000 - now_s) / 600)} * 10 min"
     if isinstance(value, int) and value > 10**6:
