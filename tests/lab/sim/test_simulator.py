@@ -171,6 +171,10 @@ def test_a_move_of_shared_data_stays_finished_when_the_store_loses_its_end():
     assert run_seed(97001429, alone=True).problem == ""
 
 
+def test_both_halves_of_an_anonymous_store_may_count_on_from_one_epoch():
+    assert run_seed(122000934, alone=True).problem == ""
+
+
 def test_operators_wait_for_the_rollback_of_a_single_node():
     assert run_seed(62901806, alone=True).problem == ""
 

@@ -14,7 +14,7 @@ from peerupgrade.core.messages.replies import Claimed, Conflict, Done, Fenced
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, Member, MembershipState
-from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.record import ClusterRecord, epoch_by_clock
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
 from peerupgrade.core.raising.acting import DecisionKind
@@ -50,6 +50,7 @@ class Checker:
     Attributes:
         raises: How often the acting version has risen.
         epochs: The token of each elected master, by generation and epoch.
+        counted_on: The generations and epochs of an abandoned primary to which S4 does not apply.
         commits: The cluster id, master's term and sequence number of each decision that was stored.
         operated: For each node, the `acting_order` at which it last operated.
         operated_since_loss: The nodes that have served since the store last lost writes.
@@ -67,6 +68,7 @@ class Checker:
     platform: PlatformCheck = field(init=False)
     raises: int = 0
     epochs: dict[tuple[str, int], str] = field(default_factory=dict)
+    counted_on: set[tuple[str, int]] = field(default_factory=set)
     commits: set[tuple[str, int, int]] = field(default_factory=set)
     operated: dict[str, invariants.ActingOrder] = field(default_factory=dict)
     operated_since_loss: dict[str, str] = field(default_factory=dict)  # in which generation
@@ -268,8 +270,15 @@ class Checker:
     def _claimed(self, world: Kernel, store: SimStore, epoch: int, token: str) -> None:
         assert store.state.record is not None
         generation = store.state.record.generation
-        require(invariants.epoch_given_once(self.epochs, generation, epoch, token))
-        self.epochs[generation, epoch] = token
+        now_ms = store.now_ms(world.agenda.now_s)
+        by_clock = max(now_ms - store.state.record.created_at_ms, epoch_by_clock(now_ms))
+        # An anonymous store cannot notice that it is split in two. While its epochs are ahead of
+        # its clock, both servers count on from the same one, which the guide names as a limit.
+        if store is not world.store and store.is_anonymous and epoch > by_clock:
+            self.counted_on.add((generation, epoch))
+        else:
+            require(invariants.epoch_given_once(self.epochs, generation, epoch, token))
+            self.epochs[generation, epoch] = token
         if store is world.store:  # an abandoned primary may give higher ones
             self.hooks.newest_epoch = epoch
         for machine in world.machines.values():
@@ -281,8 +290,9 @@ class Checker:
         store, before, record = served.store, served.before, served.store.state.record
         assert record is not None
         key = (record.generation, record.epoch, record.revision)
-        require(invariants.revision_written_once(self.commits, *key))
-        self.commits.add(key)
+        if store is world.store or (record.generation, record.epoch) not in self.counted_on:
+            require(invariants.revision_written_once(self.commits, *key))
+            self.commits.add(key)
         self.holds.committed(before, record)
         now_ms = store.now_ms(world.agenda.now_s)
         check_commit(before, record, held=self.holds.is_in_force(record.generation, now_ms))
