@@ -96,3 +96,9 @@ def test_a_rollback_is_not_stuck_while_another_member_prepares_or_goes_back(how,
     failed = member("a", "2.0", prepares=True, preparation=prepare_step("1.0"))
     shown = view(failed, member("b", "2.0", prepares=True), rollout=replace(ROLLBACK, **how))
     assert is_all_that_is_left(shown, [FAILED]) is is_stuck
+
+
+def test_the_history_says_when_the_last_member_has_prepared():
+    ready = member("a", prepares=True, preparation=prepare_step("2.0", TurnState.ENDED))
+    shown = view(ready, rollout=replace(rollout(), preparing=(turn("a", id="3.12"),)))
+    assert rollout_decision(shown, NOW_MS, ()).inputs == "none is left"

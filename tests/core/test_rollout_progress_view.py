@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.model.record import Bake
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.rollout.progress import rollout_view
+from peerupgrade.core.rollout.progress import rollout_states, rollout_view
 from tests.core.builders import V, member
 from tests.core.rollouts import NOW_MS, at, brought, rollout, turn, view
 from tests.support.values import replace
@@ -114,3 +114,8 @@ def test_the_estimate_has_no_bake_time_that_an_operator_has_ended():
     members, done = [brought("a", bake_ms=600_000)], rollout(**ONE_MINUTE_EACH)
     assert remaining_s(*members, rollout=done, bake=bake) == 100
     assert remaining_s(*members, rollout=done, bake=replace(bake, is_over=True)) == 1
+
+
+def test_nothing_is_shown_or_counted_without_a_rollout():
+    shown = view(member("a"), rollout=None)
+    assert (rollout_view(shown), rollout_states(shown)) == (None, None)

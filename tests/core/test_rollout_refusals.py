@@ -195,3 +195,8 @@ def test_no_rollback_is_advised_for_an_aborted_restart():
 def test_a_skipped_node_without_a_turn_has_no_step_to_interrupt():
     shown = view(*OLD, rollout=rollout(skipped=("a",)))
     assert [way.act for way in refusal(shown, SkipNode("a", "ann")).ways] == [Act.LOOK]
+
+
+def test_a_rollback_that_is_repeated_just_before_its_end_says_that_no_node_is_left():
+    shown = view(*OLD, rollout=rollout(rollback=True))
+    assert "nodes left: none" in str(refusal(shown, ROLL_ALL_BACK))

@@ -7,6 +7,7 @@ from peerupgrade.core.model.member import Slot
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout.slots import slot_request, slots_after
 from peerupgrade.core.rollout.transitions import rollout_decision
+from peerupgrade.core.rollout.turns import goes_down
 from tests.core.builders import member
 from tests.core.rollouts import BY, NOW_MS, brought, rollout, turn, view
 from tests.support.values import replace
@@ -67,3 +68,7 @@ def test_a_master_that_is_next_hands_over_before_it_takes_a_slot():
     shown = view(member("a"), member("b", "2.0"), master="a")
     assert slot_request(shown, NOW_MS, ()) is None
     assert slot_request(view(member("a"), master="a"), NOW_MS, ()).id == "a"
+
+
+def test_a_member_that_has_not_begun_its_turn_still_goes_down():
+    assert goes_down(member("a"), turn("a"))

@@ -57,9 +57,9 @@ def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
         bake = replace(bake, version=newest, later=(), is_over=True, was_ended=True)
     if level_bake is not None:
         level_bake = replace(level_bake, is_over=True)
-    if rollout is not None and of_rollout is not None:
-        rollout = replace(rollout, strategy=dataclasses.replace(rollout.strategy, bake_ms=0))
     if rollout is not None:
+        if of_rollout is not None:
+            rollout = replace(rollout, strategy=dataclasses.replace(rollout.strategy, bake_ms=0))
         for name in blamed_members(snapshot):
             rollout = lift_pause_of(rollout, name)
         rollout = overrule_disturbances(snapshot, rollout)

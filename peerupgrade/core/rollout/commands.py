@@ -390,8 +390,12 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
             record.next_id, command.version, command.by, command.reason, snapshot.now_ms
         )
         last = record.rollout_end
-        is_again = last is not None and last.version == command.version > record.acting
-        if last and is_again and last.phase is RolloutPhase.ABORTED and not command.prepare_only:
+        if (
+            last is not None
+            and last.phase is RolloutPhase.ABORTED
+            and last.version == command.version > record.acting
+            and not command.prepare_only
+        ):
             rollout = replace(rollout, continues=last.continues or last.id)
     rollout = with_last_good(snapshot, leave_out(snapshot, rollout, command.skip))
     return replace(rollout, strategy=command.strategy)

@@ -83,11 +83,11 @@ def may_lack_release(record: RolloutRecord, member: Member) -> bool:
     if rollout.phase is not RolloutPhase.ROLLING_BACK:
         return False
     good = target_version(record, rollout, member)
-    has_tried = last is not None and last.version == good
+    tried = last if last is not None and last.version == good else None
     # mutant: R76 had
-    has_had = (work and work.before == good) or (has_tried and last and last.has_had)
+    has_had = (work and work.before == good) or (tried and tried.has_had)
     # Only a broken program has nothing to lose if its prepare step has failed.
-    is_worth_trying = has_tried and serves_nobody(member)
+    is_worth_trying = tried is not None and serves_nobody(member)
     return not (has_had or is_worth_trying or has_prepared(rollout, member, good))
 
 

@@ -33,7 +33,7 @@ def slot_request(
     `acknowledged` names the members whose slots the store has confirmed to this master.
     """
     record = snapshot.record
-    if record is None or not (record.rollout or snapshot.slots) or not snapshot.verified:
+    if record is None or not snapshot.verified:
         return None
     rollout, members = record.rollout, next_members(snapshot, now_ms, liveness)
     if should_hand_over(snapshot, now_ms, liveness):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.model.rollout import Rollout
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, has_rollout
 from peerupgrade.core.model.stages import RolloutStage, parse_stages
 from peerupgrade.core.rollout.members import (
     last_joined_ms,
@@ -41,9 +41,11 @@ def stage_ends_at_ms(snapshot: Snapshot) -> int:
 
     The wait starts again when an upgraded node restarts.
     """
-    rollout = snapshot.record.rollout if snapshot.record is not None else None
-    stage = completed_stage(snapshot, rollout) if rollout is not None else None
-    if rollout is None or stage is None or stage.wait_ms is None:
+    if not has_rollout(snapshot):
+        return 0
+    rollout = snapshot.record.rollout
+    stage = completed_stage(snapshot, rollout)
+    if stage is None or stage.wait_ms is None:
         return 0
     joined_ms = last_joined_ms(snapshot, upgraded_names(snapshot))
     return max(rollout.turn_ended_at_ms, joined_ms) + stage.wait_ms
