@@ -117,3 +117,14 @@ def test_without_other_nodes_it_tries_again_later():
     detector = made()
     assert detector.next_action(detector.due_s, ()) is None
     assert detector.due_s > 0
+
+
+def test_pings_that_were_late_together_spread_out_again():
+    detectors = [Detector(0.5, Random(seed)) for seed in range(20)]
+    for detector in detectors:
+        detector.begin(0.0)
+    phases = [detector.due_s for detector in detectors]
+    for detector in detectors:  # their process was paused
+        target, _ = detector.next_action(10.0, OTHERS)
+        detector.probe_answered(10.0, target, detector.sequence)
+    assert [detector.due_s for detector in detectors] == pytest.approx([10 + at for at in phases])

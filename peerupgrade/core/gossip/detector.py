@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from math import gcd, log2
+from math import floor, gcd, log2
 
 from peerupgrade.core.model.chance import Rng
 
@@ -75,6 +75,7 @@ class Detector:
     _sequence: int = 0
     _at: int = 0
     _stride: int = 0
+    _phase_s: float = 0.0  # the time of the first ping
     _due_s: float | None = None  # when the timer should fire
     _missed: str = ""  # the last node that did not answer, unless one has answered since
     _suspects: dict[str, float] = field(default_factory=dict)  # id -> when it counts as failed
@@ -93,7 +94,16 @@ class Detector:
 
     def begin(self, now: float) -> None:
         """Schedule the first ping of another node, at a random time within one ping interval."""
-        self._due_s = now + self.rng.uniform(0.0, self.interval_s)
+        self._due_s = self._phase_s = now + self.rng.uniform(0.0, self.interval_s)
+
+    def _next_ping_s(self, after_s: float) -> float:
+        """Return the next time that is a whole number of intervals after the first ping.
+
+        Counting from the last ping would be simpler. But all pings that were late together, as when
+        nodes share a busy process or their machines were paused, would then stay together for ever.
+        """
+        done = floor((after_s + _EARLY_S - self._phase_s) / self.interval_s)
+        return self._phase_s + (done + 1) * self.interval_s
 
     def next_action(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
         """Decide which node to ping or to suspect now; None if there are no other nodes.
@@ -124,7 +134,7 @@ class Detector:
             took_s, known_s = now - probe.sent_s, contact.rtt_s
             contact.rtt_s = took_s if known_s is None else known_s + _RTT_SHARE * (took_s - known_s)
         self._probe, self._missed = None, ""
-        self._due_s = max(now, probe.sent_s + self.interval_s)
+        self._due_s = max(now, self._next_ping_s(probe.sent_s))
         self.slowness = max(0, self.slowness - 1)
 
     def packet_received(self, now: float, node_id: str) -> None:
@@ -148,7 +158,7 @@ class Detector:
         self._become_slower()
 
     def _next_probe(self, now: float, others: Sequence[str]) -> tuple[str, Verdict] | None:
-        self._probe, self._due_s = None, now + self.interval_s
+        self._probe, self._due_s = None, self._next_ping_s(now)
         if not others:
             return None
         target = self._next_target(others)
