@@ -21,6 +21,7 @@ from peerupgrade.core.data.converter import Converter
 from peerupgrade.core.data.moving import MoveWatch
 from peerupgrade.core.data.pace import Pace
 from peerupgrade.core.gossip.machine import Gossip, GossipConfig, newer_record_in
+from peerupgrade.core.liveness.own_heartbeat import OwnHeartbeat
 from peerupgrade.core.liveness.witness import Witness
 from peerupgrade.core.mastership.due_hooks import DueHooks
 from peerupgrade.core.mastership.election import Mastership
@@ -32,12 +33,12 @@ from peerupgrade.core.mastership.observers import may_elect_observer
 from peerupgrade.core.mastership.pauses import Quarantine
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.health import Prober, Supervision
-from peerupgrade.core.membership.knowledge import Membership, NodeState
+from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.persistence import Persistence
 from peerupgrade.core.membership.session import Session
 from peerupgrade.core.messages import broadcasts, inputs
 from peerupgrade.core.messages.effects import Effect, PersistedState, Requester, Timer, WatchMembers
-from peerupgrade.core.messages.packets import Condition, Heartbeat, Packet, Table, fitting_labels
+from peerupgrade.core.messages.packets import Condition, Packet, Table
 from peerupgrade.core.messages.replies import (
     Admitted,
     Attached,
@@ -56,7 +57,7 @@ from peerupgrade.core.model.checks import Check
 from peerupgrade.core.model.job_locks import PastJobs
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.probing import Probing
-from peerupgrade.core.model.record import ClusterRecord, is_newer
+from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.peers.peer_list import PeerList
 from peerupgrade.core.rollout.judgement import Judgement
@@ -64,7 +65,6 @@ from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.node_upgrade import NodeUpgrade
 
 _GOSSIP_READ_S = 1.0  # minimum time between reads of the store that gossip causes
-_CONFIRMED_S = 0.5  # how long the members normally need to confirm a raise, at most
 _MEMBERSHIP_TIMERS: dict[Timer, Callable[[Session, float], list[Effect]]] = {
     Timer.RETRY_STORE: Session.read_again,
     Timer.RETRY_SWITCH: lambda session, now: session.follower.retry_switch(now),
@@ -111,7 +111,7 @@ class NodeCore:
     gossip: Gossip | None = None
     peer_list: PeerList | None = None  # None until the program asks for its peers
     witness: Witness = field(default_factory=Witness)
-    _gossiped_state: tuple[object, ...] = ()  # this node's state as it was last given to gossip
+    heartbeat: OwnHeartbeat | None = None
     _gossip_read_s: float = -inf  # time of the last read that gossip caused
 
     def __post_init__(self) -> None:
@@ -142,6 +142,8 @@ class NodeCore:
         self.converter = Converter(self.timers, self.config.collections, self.pace)
         if self.gossiping is not None:
             self.gossip = Gossip(self.gossiping, self.rng, self.timers)
+            self.heartbeat = OwnHeartbeat(self.membership, self.gossip)
+            self.gossip.is_quiet = self.heartbeat.is_in_raise
             self.witness.roster = self.gossip.roster
             self.judgement.others = self._nodes_of_other_releases
 
@@ -582,60 +584,14 @@ class NodeCore:
                 assert_never(timer)
 
     def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
-        """Pass changes of this node's state or cluster record on to its gossip."""
-        membership, me, process = self.membership, gossip.me, self.membership.process
-        if membership.state is NodeState.STOPPED and not membership.registered:
-            return gossip.leave(now)
-        is_quiet = self._is_in_raise(now)
-        effects = gossip.set_quiet(now, is_quiet=is_quiet)
-        if not membership.registered:
-            if me is None or me.announced == process.announced:
-                return effects
-            # An ephemeral node serves on without the store, so its peers still need its news.
-            news = replace(self._heartbeat(me.address), operating=me.operating)
-            return effects + gossip.update_own(now, news)
-        state = (
-            membership.switch.version,
-            membership.newest_incarnation,
-            membership.config,
-            membership.registration.member_state,
-            process.announced,
-        )
-        told = self._gossiped_state
-        # The news of a mere switch waits for the end of the raise.
-        if state != told and not (is_quiet and state[1:] == told[1:] and state[0] and told[0]):
-            self._gossiped_state = state
-            effects += gossip.update_own(now, self._heartbeat(gossip.config.address))
-        record = membership.record_for_gossip
+        """Pass changes of this node's cluster record or state on to its gossip."""
+        assert self.heartbeat is not None
+        record = self.membership.record_for_gossip if self.membership.registered else None
+        effects: list[Effect] = []
         if record is not gossip.record and record is not None and _replaces(record, gossip.record):
             is_own = record.epoch == self.master.epoch and record.has_just_moved
             effects += gossip.record_applied(now, record, master=is_own)
-        return effects
-
-    def _is_in_raise(self, now: float) -> bool:
-        """True from the announcement of a raise until it has settled, unless that takes long."""
-        own = self.membership
-        if now >= max(own.announcement.at_s, own.switch.began_s) + _CONFIRMED_S:
-            return False
-        record = own.newest_record
-        return record is not None and (record.is_raising or not record.is_settled)
-
-    def _heartbeat(self, address: str) -> Heartbeat:
-        config = self.membership.config
-        return Heartbeat(
-            config.id,
-            self.membership.newest_incarnation,
-            0,
-            str(config.installed),
-            str(config.lowest),
-            address,
-            operating=str(self.membership.operating or ""),
-            membership=self.membership.member_state,
-            zone=config.zone,
-            labels=fitting_labels(config.labels),
-            is_closed=self.membership.process.is_closed,
-            announced=self.membership.process.announced,
-        )
+        return effects + self.heartbeat.reconcile(now) + gossip.start_relaying(now)
 
     def _receive_packet(self, now: float, packet: Packet) -> list[Effect]:
         assert self.gossip is not None
@@ -655,7 +611,10 @@ class NodeCore:
             self._gossip_read_s = now
             return effects + self.session.read_again(now)
         effects += self.gossip.record_applied(now, record, master=False)
-        effects += self.gossip.relay_record(now, packet)
+        # The record for gossip is the saved one, but an announced raise is normally not saved. If
+        # the store has told this node, it has probably told the others, too.
+        if is_same_and_newer(record, self.membership.newest_record):  # mutant: gossip heard
+            effects += self.gossip.relay_record(now, packet)
         return effects + self._receive_record(now, record, by_gossip=True)
 
     def _membership_replied(self, now: float, event: inputs.StoreReplied) -> list[Effect]:

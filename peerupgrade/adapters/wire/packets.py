@@ -164,6 +164,7 @@ class _Beat(Struct, array_like=True, gc=False, frozen=True):
     labels: Annotated[dict[_Text, _Text], Meta(max_length=LABELS_MAX)] = {}
     is_closed: bool = False
     announced: _Count = 0
+    lags: bool | None = None
 
 
 _decode_beat = msgspec.msgpack.Decoder(_Beat).decode
@@ -181,8 +182,9 @@ def _heartbeat_to_array(beat: Heartbeat) -> tuple[object, ...]:
         beat.operating,
         _MEMBERSHIP_NUMBERS[beat.membership],
     )
-    if beat.is_closed or beat.announced:
-        return (*array, beat.reported_by, beat.zone, beat.labels, beat.is_closed, beat.announced)
+    if beat.is_closed or beat.announced or beat.lags is not None:
+        later = (beat.is_closed, beat.announced, beat.lags)
+        return (*array, beat.reported_by, beat.zone, beat.labels, *later)
     if beat.reported_by or beat.zone or beat.labels:
         return (*array, beat.reported_by, beat.zone, beat.labels)
     return array
@@ -205,6 +207,7 @@ def _heartbeat_from_bytes(data: bytes) -> Heartbeat:
         beat.labels,
         beat.is_closed,
         beat.announced,
+        beat.lags,
     )
 
 

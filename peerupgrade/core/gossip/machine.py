@@ -16,7 +16,7 @@ the next record replaces this one in the meantime.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import assert_never
 
@@ -27,7 +27,7 @@ from peerupgrade.core.gossip.detector import HELPERS, Detector, Verdict
 from peerupgrade.core.gossip.discovery import Discovery
 from peerupgrade.core.gossip.heartbeat_events import installed_events, node_events
 from peerupgrade.core.gossip.ping_relay import PingRelay, is_relayed
-from peerupgrade.core.gossip.roster import Others, Roster, is_present, supersedes
+from peerupgrade.core.gossip.roster import Others, Roster, as_implied, is_present, supersedes
 from peerupgrade.core.gossip.spreading import DIRECT_MAX, Queue, relays
 from peerupgrade.core.messages.effects import Effect, SendPacket, Timer
 from peerupgrade.core.messages.packets import (
@@ -69,12 +69,14 @@ class GossipConfig(Struct, frozen=True):
         join: The addresses of other nodes to try, in addition to those from the store.
         interval_s: The time from one ping to the next. All other times depend on it.
         network: The network of `address`; see `networks`. Members of other networks are ignored.
+        infers_switches: False only in the simulator, which imitates an older release with it.
     """
 
     address: str = ""
     join: tuple[str, ...] = ()
     interval_s: float = 0.5
     network: str = ""
+    infers_switches: bool = True
 
 
 @dataclass(slots=True)
@@ -83,11 +85,15 @@ class Gossip:
 
     `me` is the state that the node publishes about itself, or None before the store has first
     admitted it.
+
+    While `is_quiet(now)`, the rounds of forwarding pause, so that they do not delay a raise. Pings
+    still carry news, and records never wait.
     """
 
     config: GossipConfig
     rng: Rng
     timers: Timers
+    is_quiet: Callable[[float], bool] = lambda _now: False
     roster: Roster = field(default_factory=Roster)
     detector: Detector = field(init=False)
     discovery: Discovery = field(init=False)
@@ -101,7 +107,6 @@ class Gossip:
     _changed_s: float = 0.0  # when the roster last changed
     _exchange_not_before_s: float = 0.0  # the earliest time for the next exchange of tables
     _is_relaying: bool = False
-    _is_quiet: bool = False
     _probes: int = 0
     _later_start: Heartbeat | None = None  # a later start of this node, as others know it
     _ping_relay: PingRelay = field(default_factory=PingRelay)
@@ -125,7 +130,7 @@ class Gossip:
         self.roster.update(self.me)
         self._changed_s = now
         self._forward(self.me.id)
-        effects = self._start_relaying(now)
+        effects = self.start_relaying(now)
         if before is not None and _is_urgent(before, self.me):
             effects += [] if self._may_begin_raise(self.me) else self._send_to_all((self.me,))
             effects += installed_events(before, self.me)
@@ -137,14 +142,9 @@ class Gossip:
             effects += self._probe_timer()
         return effects
 
-    def set_quiet(self, now: float, *, is_quiet: bool) -> list[Effect]:
-        """Pause or resume the rounds of forwarding. Pings still carry news, and records never wait.
-
-        In a raise, every node has news at the same moment, and passes on that of all others. That
-        would delay the switches and their confirmations.
-        """
-        was_quiet, self._is_quiet = self._is_quiet, is_quiet
-        return self._start_relaying(now) if was_quiet else []
+    def shown(self, heartbeat: Heartbeat) -> Heartbeat:
+        """Return a heartbeat together with what this node's record implies about its node."""
+        return as_implied(heartbeat, self.record) if self.config.infers_switches else heartbeat
 
     def move(self, now: float, address: str, loopback: str) -> None:
         """Give this node a new address, and look for the nodes of that address's network."""
@@ -183,7 +183,7 @@ class Gossip:
         """Tell the other nodes directly that this one is stopping, and stop pinging them."""
         if self.me is None or self.me.condition is Condition.LEFT:
             return []
-        self.me = replace(self.me, number=self.me.number + 1, condition=Condition.LEFT)
+        self.me = replace(self.shown(self.me), number=self.me.number + 1, condition=Condition.LEFT)
         goodbye = self._send_to_all((self.me,))
         # After a short life, nodes may know this one although their answers have not arrived.
         known = {heartbeat.address for heartbeat in self.roster.heartbeats.values()}
@@ -206,7 +206,7 @@ class Gossip:
             return []
         if known.incarnation > incarnation:
             return []  # it has returned since
-        gone = replace(known, condition=Condition.LEFT, reported_by=self._id)
+        gone = replace(self.shown(known), condition=Condition.LEFT, reported_by=self._id)
         return self._apply_heartbeats(now, (gone,), spreads=True)
 
     def forget_non_members(self, now: float, members: Mapping[str, Member]) -> list[Effect]:
@@ -276,7 +276,7 @@ class Gossip:
             return []
         self._queue.add_record(packet.record)
         ranges = self._parts_until(packet.relay_until)
-        return [*self._send_to_parts(ranges, (), packet.record), *self._start_relaying(now)]
+        return [*self._send_to_parts(ranges, (), packet.record), *self.start_relaying(now)]
 
     # --- inputs -----------------------------------------------------------------------------------
 
@@ -354,10 +354,22 @@ class Gossip:
             effects += self._apply_heartbeats(now, (failed,), spreads=True)
         return [*effects, *self._suspicion_timer(), *self._probe_timer()]
 
+    @property
+    def has_waiting_news(self) -> bool:
+        """True if news is queued, but no round of forwarding is planned."""
+        return not self._is_relaying and bool(self._queue)
+
+    def start_relaying(self, now: float) -> list[Effect]:
+        """Plan a round of forwarding if news is waiting, unless gossip must be quiet."""
+        if not self.has_waiting_news or self._must_wait(now):
+            return []
+        self._is_relaying = True
+        return [self.timers.set(Timer.RELAY, now + self.rng.uniform(0.5, 1.0) * _RELAY_S)]
+
     def relay(self, now: float) -> list[Effect]:
         """Forward queued gossip, such as changed states of nodes, to a few random nodes."""
         self._is_relaying = False
-        if self._must_wait:
+        if self._must_wait(now):
             return []
         others = self._others
         if not others:
@@ -366,7 +378,7 @@ class Gossip:
         receivers = self._draw(others, FANOUT)
         ids, record = self._queue.take(len(receivers))
         packet = Update(self._id, self._digest, self._heartbeats(ids), record)
-        return [*self._send(receivers, packet), *self._start_relaying(now)]
+        return [*self._send(receivers, packet), *self.start_relaying(now)]
 
     # --- packets ----------------------------------------------------------------------------------
 
@@ -447,7 +459,7 @@ class Gossip:
             if spreads:
                 self._forward(heartbeat.id)
                 effects += node_events(known, heartbeat)
-        return [*effects, *self._start_relaying(now), *self._suspicion_timer()]
+        return [*effects, *self.start_relaying(now), *self._suspicion_timer()]
 
     def _update_detector(self, now: float, heartbeat: Heartbeat) -> None:
         if heartbeat.condition is Condition.SUSPECT:
@@ -511,7 +523,7 @@ class Gossip:
         known = self.roster.heartbeats[target]
         if known.condition is not Condition.ALIVE:
             return []
-        suspect = replace(known, condition=Condition.SUSPECT, reported_by=self._id)
+        suspect = replace(self.shown(known), condition=Condition.SUSPECT, reported_by=self._id)
         warning = Update(self._id, self._digest, (suspect,))  # so that the node can refute it
         effects = self._apply_heartbeats(now, (suspect,), spreads=True)
         return [*effects, SendPacket(known.address, warning)]
@@ -585,15 +597,8 @@ class Gossip:
     def _forward(self, node_id: str) -> None:
         self._queue.add(node_id, self._others.size)
 
-    @property
-    def _must_wait(self) -> bool:
-        return self._is_quiet and not self._queue.has_record
-
-    def _start_relaying(self, now: float) -> list[Effect]:
-        if self._is_relaying or self._must_wait or not self._queue:
-            return []
-        self._is_relaying = True
-        return [self.timers.set(Timer.RELAY, now + self.rng.uniform(0.5, 1.0) * _RELAY_S)]
+    def _must_wait(self, now: float) -> bool:
+        return not self._queue.has_record and self.is_quiet(now)
 
     def _draw(self, ids: Sequence[str], count: int) -> list[str]:
         drawn: dict[str, None] = {}
@@ -675,4 +680,5 @@ def _is_urgent(before: Heartbeat, after: Heartbeat) -> bool:
     Every change is urgent, except a change of the version that the node behaves as. All nodes
     switch versions at the same moment, so each would send a packet to every other one.
     """
-    return replace(before, number=0, operating="") != replace(after, number=0, operating="")
+    unchanged = replace(after, number=before.number, operating=before.operating, lags=before.lags)
+    return unchanged != before

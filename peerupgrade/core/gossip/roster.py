@@ -8,7 +8,10 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import overload
 
+from msgspec.structs import replace
+
 from peerupgrade.core.messages.packets import Condition, Heartbeat
+from peerupgrade.core.model.record import ClusterRecord
 
 _RANK = {condition: rank for rank, condition in enumerate(Condition)}
 _ABSENT = (Condition.FAILED, Condition.LEFT)
@@ -31,6 +34,23 @@ def _order(heartbeat: Heartbeat) -> tuple[int, int, int]:
 def is_present(heartbeat: Heartbeat) -> bool:
     """True unless a node's gossiped state says that it has failed or left."""
     return heartbeat.condition not in _ABSENT
+
+
+def settled_version(record: ClusterRecord | None) -> str:
+    """Return the version that all serving members have confirmed; "" in the middle of a raise."""
+    return str(record.acting) if record is not None and record.is_settled else ""
+
+
+def as_implied(heartbeat: Heartbeat, record: ClusterRecord | None) -> Heartbeat:
+    """Return a heartbeat with the operating version that a settled record implies.
+
+    Nodes do not gossip such a switch. A node that is no longer alive follows no later record.
+    """
+    version = settled_version(record)
+    if not version or heartbeat.operating in ("", version):
+        return heartbeat
+    follows = heartbeat.condition is Condition.ALIVE and not heartbeat.lags  # mutant: gossip lags
+    return replace(heartbeat, operating=version) if follows else heartbeat
 
 
 @dataclass(slots=True)  # a frozen one takes far longer to create
@@ -73,12 +93,15 @@ class Roster:
             nodes.
         not_alive: The condition of each node that is not alive. This mapping is replaced, never
             changed.
+        older: How many of the present nodes have an older release of peerupgrade, or were heard of
+            through one, which drops the fields that it does not know.
     """
 
     heartbeats: MutableMapping[str, Heartbeat] = field(default_factory=dict)
     present: tuple[str, ...] = ()
     digest: int = 0
     not_alive: Mapping[str, Condition] = field(default_factory=dict)
+    older: int = 0
 
     def update(self, heartbeat: Heartbeat) -> bool:
         """Store a node's gossiped state; return False if it is not newer than the known one.
@@ -114,8 +137,10 @@ class Roster:
         now = new is not None and is_present(new)
         if known is not None and was:
             self.digest ^= _mark(known)
+            self.older -= known.lags is None
         if new is not None and now:
             self.digest ^= _mark(new)
+            self.older += new.lags is None
         if new is None:
             self.heartbeats.pop(node_id, None)
         else:

@@ -12,7 +12,9 @@ from msgspec import Struct
 
 from peerupgrade.core.gossip.detector import Contact
 from peerupgrade.core.gossip.machine import Gossip
+from peerupgrade.core.gossip.roster import as_implied
 from peerupgrade.core.messages.packets import Condition, Heartbeat
+from peerupgrade.core.model.record import ClusterRecord
 
 _MOMENT_S = 10.0
 _UNREACHABLE = (Condition.SUSPECT, Condition.FAILED)
@@ -75,7 +77,8 @@ class GossipView(Struct, frozen=True):
 
 def observe(observer: str, gossip: Gossip, now: float) -> GossipView:
     """Return a read-only view of which nodes answer pings, as the node `observer` sees it."""
-    sightings = _Sightings(dict(gossip.roster.heartbeats), dict(gossip.detector.contacts), now)
+    heartbeats, contacts = dict(gossip.roster.heartbeats), dict(gossip.detector.contacts)
+    sightings = _Sightings(heartbeats, contacts, gossip.record, now)
     return GossipView(observer, gossip.config.address, sightings, gossip.roster.not_alive)
 
 
@@ -88,10 +91,12 @@ class _Sightings(Mapping[str, Sighting]):
 
     heartbeats: Mapping[str, Heartbeat]
     contacts: Mapping[str, Contact]
+    record: ClusterRecord | None
     now: float
 
     def __getitem__(self, node_id: str) -> Sighting:
-        heartbeat, contact = self.heartbeats[node_id], self.contacts.get(node_id)
+        heartbeat = as_implied(self.heartbeats[node_id], self.record)
+        contact = self.contacts.get(node_id)
         if contact is None:
             return Sighting(heartbeat)
         return Sighting(heartbeat, max(0.0, self.now - contact.last_contact_s), contact.rtt_s)

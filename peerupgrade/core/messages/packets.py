@@ -45,11 +45,14 @@ class Heartbeat(Struct, frozen=True):
         lowest: The lowest supported version.
         address: The `host:port` at which it receives gossip.
         condition: Its reachability, as the sender of the packet sees it.
-        operating: The version that it operates at; "" if it does not operate.
+        operating: The version that it operates at; "" if it does not operate. A settled record
+            can outdate this; see `roster.as_implied`.
         reported_by: The node that declared it suspect or failed; "" if the state comes from the
             node itself.
         zone, labels: Its configured zone, and as many of its labels as fit.
         is_closed, announced: The same as in its `ProcessReport`.
+        lags: Whether it operates at another version than the settled record implies. None comes
+            from an older release of peerupgrade, which must be told of every switch.
     """
 
     id: str
@@ -66,6 +69,7 @@ class Heartbeat(Struct, frozen=True):
     labels: Mapping[str, str] = msgspec.field(default_factory=dict)
     is_closed: Annotated[bool, levels.ANY] = False
     announced: Annotated[int, levels.ANY] = 0
+    lags: Annotated[bool | None, levels.ANY] = None
 
 
 def fitting_labels(labels: Mapping[str, str]) -> Mapping[str, str]:

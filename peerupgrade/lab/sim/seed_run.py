@@ -264,13 +264,14 @@ def _has_converged(world: World) -> bool:
 
 
 def _is_gossip_consistent(world: World) -> bool:
-    """True if all running nodes know every machine by gossip, and agree on its state."""
-    rosters = [
-        machine.node.gossip.roster
-        for machine in world.machines.values()
-        if machine.node and machine.node.gossip
-    ]
+    """True if all running nodes know every machine by gossip, and are right about its state."""
+    nodes = {name: machine.node for name, machine in world.machines.items() if machine.node}
+    truth = {name: str(node.membership.operating or "") for name, node in nodes.items()}
+    gossips = [node.gossip for node in nodes.values() if node.gossip]
     everyone = tuple(sorted(world.machines))
     return all(
-        roster.present == everyone and roster.digest == rosters[0].digest for roster in rosters
+        gossip.roster.present == everyone
+        and gossip.roster.digest == gossips[0].roster.digest
+        and truth == {one: gossip.shown(gossip.roster.heartbeats[one]).operating for one in truth}
+        for gossip in gossips
     )

@@ -123,8 +123,10 @@ class World(Kernel):
             has_lasting_switches=self.config.lasting_switches and not machine.has_program,
             prepares=machine.name in self.config.prepares,
         )
-        if not self.config.checks_in or machine.place in self.config.older:
+        is_older = machine.place in self.config.older
+        if is_older or not self.config.checks_in:
             config = replace(config, check_in_s=0.0)
+        gossiping = GossipConfig(machine.place, interval_s=gossip_s, infers_switches=not is_older)
         machine.node = NodeCore(
             self.configured(config),
             MastershipConfig(1 + len(self.locks), self.config.ttl_s),
@@ -133,7 +135,7 @@ class World(Kernel):
             probing=self.config.probing,
             supervision=None if machine.has_program else self.config.supervision,
             checks=self.config.checks,
-            gossiping=GossipConfig(machine.place, interval_s=gossip_s) if gossip_s else None,
+            gossiping=gossiping if gossip_s else None,
         )
         self.narrate(f"{machine.name} starts with {config.installed}")
         self.expect_report(machine)

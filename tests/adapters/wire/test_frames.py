@@ -230,7 +230,8 @@ class TestVersions:
         assert (set(_CONDITIONS), set(_MEMBERSHIP_STATES)) == (set(Condition), set(MembershipState))
 
     def test_fields_of_a_newer_release_are_ignored(self):
-        beat = ["a", 1, 2, "1.0", "0", "127.0.0.1:7946", 0, "", 0, "", "", {}, False, 0, ["new"], 7]
+        beat = ["a", 1, 2, "1.0", "0", "127.0.0.1:7946", 0, "", 0, "", "", {}, False, 0, None]
+        beat += [["new"], 7]
         digest = ["c0ffee", 12, 3, 2**64 - 1, {"new": b"x"}]
         frame = frame_of(3, "b", digest, 7, "b", [beat], "new", version=2)
         assert Frames("blue").open(frame) == replace(ACK, news=(QUIET,))
@@ -513,8 +514,8 @@ def test_all_fields_travel():
     """A field that is added to a packet is added here, and to the format."""
     assert list(field_names(Ping))[2:] == ["sequence", "target", "address", "news"]
     assert list(field_names(Digest)) == ["generation", "revision", "epoch", "table"]
-    assert len(field_names(QUIET)) == 14
-    loud = replace(LOUD, is_closed=True, announced=3)
+    assert len(field_names(QUIET)) == 15
+    loud = replace(LOUD, is_closed=True, announced=3, lags=False)
     packet = replace(ACK, news=(loud,))
     assert packet_from_bytes(packet_to_bytes(packet)) == packet
     assert all(getattr(loud, name) != getattr(QUIET, name) for name in field_names(QUIET))

@@ -161,5 +161,5 @@ def test_gossip_about_a_switch_waits_for_the_confirmations_but_not_for_long(is_s
     world.machines["c"].link.requests_cut = is_slow
     assert run_until(world, lambda: str(node.membership.operating) == "1.1", 1.0)
     assert node.gossip.relay(0.0) == []
-    assert run_until(world, lambda: node.gossip.me.operating == "1.1", 1.5)
+    assert run_until(world, lambda: node.gossip.shown(node.gossip.me).operating == "1.1", 1.5)
     assert node.membership.newest_record.is_settled is not is_slow

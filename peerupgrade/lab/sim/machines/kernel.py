@@ -51,7 +51,7 @@ class WorldConfig:
         gossip_s: The seconds between a node's pings, or 0 for no gossip.
         gossip_blocked: The machines that receive no gossip until the faults end.
         checks_in: Whether nodes check in with the store, as those of older releases do not.
-        older: The machines that do not check in even so.
+        older: The machines that do not check in even so, and must be told of every switch.
         writes: Whether programs write shared data. The cluster can downgrade only if they do not.
         prepares: The nodes whose upgrade begins with a prepare step, such as a download.
         checks: The measurements that judge a node after its upgrade. Their value is 1 for a bad
