@@ -5,6 +5,11 @@
 `now` is the node's own clock in seconds, which must also advance while the machine is suspended.
 The driver of a node (the asyncio runtime or the simulator) carries out the effects and feeds their
 results back as inputs. Nothing in here waits.
+
+An input goes to the machine that it is for. Afterwards the other parts of the node follow whatever
+that has changed. Most inputs concern none of them, so each part in `PARTS` declares the values that
+it depends on, and is evaluated only if one of those is new. The simulator evaluates it anyway, and
+fails if that does anything.
 """
 
 from __future__ import annotations
@@ -12,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
-from typing import Literal, assert_never
+from typing import Literal, TypeAlias, assert_never
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -58,7 +63,8 @@ from peerupgrade.core.model.job_locks import PastJobs
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord, is_newer, is_same_and_newer
-from peerupgrade.core.model.rollout import TurnStep
+from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.peers.peer_list import PeerList
 from peerupgrade.core.rollout.judgement import Judgement
 from peerupgrade.core.rollout.node_preparation import NodePreparation
@@ -81,11 +87,25 @@ class MastershipConfig(Struct, frozen=True):
     has_rivals: bool = True  # False if no other node can ask for the lock
 
 
+# The values that a part depends on. None: it has work in hand, so every input may matter, even by
+# its mere time.
+_Values: TypeAlias = tuple[object, ...] | None
+
+
+class Part(Struct, frozen=True):
+    """A part of a node that follows the node's state, instead of handling inputs of its own."""
+
+    name: str
+    depends_on: Callable[[NodeCore], _Values]
+    evaluate: Callable[[NodeCore, float], list[Effect]]
+
+
 @dataclass(slots=True)
 class NodeCore:
     """All logic of one node, as a state machine that turns inputs into effects.
 
-    The node's public attributes may be read, but not written.
+    The node's public attributes may be read, but not written. The simulator's `on_left_out` is
+    called for each part that is not evaluated after an input.
     """
 
     config: NodeConfig
@@ -97,6 +117,7 @@ class NodeCore:
     supervision: Supervision | None = None
     checks: tuple[Check, ...] = ()
     gossiping: GossipConfig | None = None
+    on_left_out: Callable[[NodeCore, Part, float], None] | None = None
     timers: Timers = field(default_factory=Timers)
     membership: Membership = field(init=False)
     session: Session = field(init=False)
@@ -112,6 +133,8 @@ class NodeCore:
     peer_list: PeerList | None = None  # None until the program asks for its peers
     witness: Witness = field(default_factory=Witness)
     heartbeat: OwnHeartbeat | None = None
+    _evaluated: dict[str, _Values] = field(default_factory=dict)  # each part's values at that time
+    _is_claim_durable: bool = True  # whether replicas have the write that made this node master
     _gossip_read_s: float = -inf  # time of the last read that gossip caused
 
     def __post_init__(self) -> None:
@@ -158,55 +181,115 @@ class NodeCore:
         effects = self.session.check_lease(now)
         if self.mastership.must_step_down(now):
             effects += self.mastership.resign(now, 0.0)
-            effects += self._reconcile_mastership(now, durable=True)
+            effects += self._reconcile_mastership(now)
         self.witness.follow_store(now, self.membership)
         if not self.jobs.postpone(event):
             effects += self._dispatch(now, event)
         if self.witness.follow_gossip(now):
             effects += self.master.reachability_changed(now)
-        durable = True
-        if isinstance(event, inputs.StoreReplied) and isinstance(event.reply, Claimed):
-            durable = event.reply.durable
-        effects += self._reconcile_mastership(now, durable)
-        if (
-            self.membership.process.jobs
-            or self.master.job_plan is not NO_JOBS
-            or self.jobs.offers.epoch
-        ):
-            effects += self._reconcile_jobs(now)
-        # A preparation must not run beside a step of the node's upgrade (R34).
-        if self.node_upgrade.running is None:
-            effects += self.preparation.reconcile()
-        if not self.jobs.running:  # mutant: R72 drain
-            effects += self.node_upgrade.reconcile(now)
-        if self.checks:
-            effects += self.judgement.reconcile(now)
-        if self.converter.formats:
-            record = self.membership.persisted_state.record
-            due = self.membership.origin if self.converter.is_due(record) else None
-            effects += self.converter.reconcile(now, due, record)
-        if self.gossip is not None:
-            effects += self._reconcile_gossip(now, self.gossip)
+        for part in PARTS:
+            values = part.depends_on(self)
+            if values is None or values != self._evaluated.get(part.name):
+                # These are the values from before, because a part may have to follow its own work.
+                self._evaluated[part.name] = values
+                effects += part.evaluate(self, now)
+            elif self.on_left_out is not None:
+                self.on_left_out(self, part, now)
         if self.peer_list is not None:
             effects += self.peer_list.follow(now, event)
         return effects
 
-    def _nodes_of_other_releases(self) -> list[str]:
-        """Return the names of reachable nodes whose installed version differs from this node's."""
-        assert self.gossip is not None
-        installed = str(self.membership.config.installed)
-        return [
-            heartbeat.id
-            for heartbeat in self.gossip.roster.heartbeats.values()
-            if heartbeat.condition is Condition.ALIVE and heartbeat.installed != installed
-        ]
+    # --- the parts, and what each depends on ------------------------------------------------------
 
-    def _reconcile_mastership(self, now: float, durable: bool) -> list[Effect]:
-        """Let the node stand for election if it may, and start or stop its work as master.
+    def role_depends_on(self) -> _Values:
+        """A member that is not master and has no jobs only has to stand for election."""
+        own, view = self.membership, self.membership.view
+        if self.mastership.epoch or self.master.epoch or self.config.observes or self._has_jobs:
+            return None
+        verification = view.verification if view is not None else 0
+        # mutant: depends role
+        return (own.registration.registered, own.leaves, verification, own.switch.has_operated)
 
-        `durable` matters only if the node has just become master. It says whether the store's
-        replicas have confirmed the write that made it master.
-        """
+    def evaluate_role(self, now: float) -> list[Effect]:
+        """Follow the election of the master, and run the jobs that fall to this node."""
+        effects = self._reconcile_mastership(now)
+        return effects + self._reconcile_jobs(now) if self._has_jobs else effects
+
+    def turn_depends_on(self) -> _Values:
+        """Without a rollout, only a turn that is unfinished or a missed rollout means work."""
+        own, view = self.membership, self.membership.view
+        progress = own.disk.saved.turn_progress
+        if view is None or view.record is None or view.record.rollout or not view.verified:
+            return None
+        if progress is not None and progress.state is not TurnState.ENDED:
+            return None
+        if own.rule == Rule.INSTALLED_BELOW_ACTING or self.preparation.running:
+            return None
+        return (progress, bool(self.jobs.running))
+
+    def evaluate_turn(self, now: float) -> list[Effect]:
+        """Get a release ready, and take the next step of this node's turn."""
+        # A preparation must not run beside a step of the node's upgrade (R34).
+        effects = self.preparation.reconcile() if self.node_upgrade.running is None else []
+        if not self.jobs.running:  # mutant: R72 drain
+            effects += self.node_upgrade.reconcile(now)
+        return effects
+
+    def checks_depend_on(self) -> _Values:
+        """Checks are measured between this node's turn and the end of the rollout."""
+        own = self.membership
+        return (own.view, own.disk.newest.turn_progress, own.config) if self.checks else ()
+
+    def evaluate_checks(self, now: float) -> list[Effect]:
+        """Start or stop measuring the checks."""
+        return self.judgement.reconcile(now) if self.checks else []
+
+    def conversion_depends_on(self) -> _Values:
+        """The record says when to convert, and the node may only do so while it can write."""
+        own, formats = self.membership, self.converter.formats
+        return (formats, own.disk.saved.record, own.origin) if formats else ()
+
+    def evaluate_conversion(self, now: float) -> list[Effect]:
+        """Start or stop converting shared data."""
+        if not self.converter.formats:
+            return []
+        record = self.membership.persisted_state.record
+        due = self.membership.origin if self.converter.is_due(record) else None
+        return self.converter.reconcile(now, due, record)
+
+    def gossip_depends_on(self) -> _Values:
+        """A serving member gossips its saved record, and what its heartbeat says."""
+        own, gossip = self.membership, self.gossip
+        if gossip is None or self.heartbeat is None:
+            return ()
+        if not own.may_operate or self.heartbeat.is_withheld or gossip.has_waiting_news:
+            return None
+        state = (own.disk.newest.incarnation, own.switch.version, own.config, own.process.announced)
+        # mutant: depends gossip
+        return (own.disk.saved.record, gossip.record, state, gossip.me, gossip.roster.older)
+
+    def evaluate_gossip(self, now: float) -> list[Effect]:
+        """Pass changes of this node's cluster record or state on to its gossip."""
+        gossip = self.gossip
+        if gossip is None or self.heartbeat is None:
+            return []
+        record = self.membership.record_for_gossip if self.membership.registered else None
+        effects: list[Effect] = []
+        if record is not gossip.record and record is not None and _replaces(record, gossip.record):
+            is_own = record.epoch == self.master.epoch and record.has_just_moved
+            effects += gossip.record_applied(now, record, master=is_own)
+        return effects + self.heartbeat.reconcile(now) + gossip.start_relaying(now)
+
+    # --- the master and its jobs ------------------------------------------------------------------
+
+    @property
+    def _has_jobs(self) -> bool:
+        """True if this node has jobs, or has had to do with those of others as master."""
+        is_planning = self.master.job_plan is not NO_JOBS
+        return bool(self.membership.process.jobs or is_planning or self.jobs.offers.epoch)
+
+    def _reconcile_mastership(self, now: float) -> list[Effect]:
+        """Let the node stand for election if it may, and start or stop its work as master."""
         view = self.membership.view
         known = view.record if view is not None else None
         master = known.master if known is not None else ""
@@ -233,7 +316,8 @@ class NodeCore:
         ):
             effects += self.mastership.make_way(now, successor)
         if self.mastership.holding and self.master.epoch != self.mastership.epoch:
-            effects += self.master.begin(now, self.mastership.epoch, self.mastership.token, durable)
+            epoch, token = self.mastership.epoch, self.mastership.token
+            effects += self.master.begin(now, epoch, token, self._is_claim_durable)
         elif not self.mastership.holding and self.master.epoch:
             effects += self.master.end()
             if self.peer_list is not None:  # it shares the master's subscription
@@ -288,6 +372,8 @@ class NodeCore:
             return False
         known = view.record.epoch if view is not None and view.record is not None else 0
         return known > epoch or (self.master.fenced and self.master.epoch == epoch)  # mutant: L1
+
+    # --- inputs -----------------------------------------------------------------------------------
 
     def _dispatch(self, now: float, event: inputs.Input) -> list[Effect]:
         match event:
@@ -440,6 +526,7 @@ class NodeCore:
             case Requester.MASTERSHIP:
                 if event.call != self.mastership.claim_round:
                     return []
+                self._is_claim_durable = isinstance(event.reply, Claimed) and event.reply.durable
                 effects = self.mastership.claim_replied(now, event.reply)
                 if isinstance(event.reply, Unverified):
                     effects += self.session.read_again(now)
@@ -583,15 +670,15 @@ class NodeCore:
             case _:
                 assert_never(timer)
 
-    def _reconcile_gossip(self, now: float, gossip: Gossip) -> list[Effect]:
-        """Pass changes of this node's cluster record or state on to its gossip."""
-        assert self.heartbeat is not None
-        record = self.membership.record_for_gossip if self.membership.registered else None
-        effects: list[Effect] = []
-        if record is not gossip.record and record is not None and _replaces(record, gossip.record):
-            is_own = record.epoch == self.master.epoch and record.has_just_moved
-            effects += gossip.record_applied(now, record, master=is_own)
-        return effects + self.heartbeat.reconcile(now) + gossip.start_relaying(now)
+    def _nodes_of_other_releases(self) -> list[str]:
+        """Return the names of reachable nodes whose installed version differs from this node's."""
+        assert self.gossip is not None
+        installed = str(self.membership.config.installed)
+        return [
+            heartbeat.id
+            for heartbeat in self.gossip.roster.heartbeats.values()
+            if heartbeat.condition is Condition.ALIVE and heartbeat.installed != installed
+        ]
 
     def _receive_packet(self, now: float, packet: Packet) -> list[Effect]:
         assert self.gossip is not None
@@ -641,6 +728,15 @@ class NodeCore:
     def member_state(self) -> MembershipState | None:
         """Whether this node serves, is on standby or is away; None while it is not registered."""
         return self.membership.member_state if self.membership.registered else None
+
+
+PARTS = (
+    Part("role", NodeCore.role_depends_on, NodeCore.evaluate_role),
+    Part("turn", NodeCore.turn_depends_on, NodeCore.evaluate_turn),
+    Part("checks", NodeCore.checks_depend_on, NodeCore.evaluate_checks),
+    Part("conversion", NodeCore.conversion_depends_on, NodeCore.evaluate_conversion),
+    Part("gossip", NodeCore.gossip_depends_on, NodeCore.evaluate_gossip),
+)
 
 
 def _decided_in(reply: Reply) -> ClusterRecord | None:

@@ -57,7 +57,7 @@ class Converter:
     def reconcile(
         self, now: float, due: Origin | None, record: ClusterRecord | None
     ) -> list[Effect]:
-        """Start or stop converting shared data; the node calls this after every event.
+        """Start or stop converting shared data.
 
         `due` identifies this node's registration and the acting version to convert for. It is None
         if the node should not convert now. `record` is the cluster record on the node's disk.

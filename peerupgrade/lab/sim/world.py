@@ -26,6 +26,7 @@ from peerupgrade.core.model.receipts import Receipt
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.core.rollout.commands import OperatorCommand, apply_command
 from peerupgrade.errors import RefusedError, UnknownMemberError
+from peerupgrade.lab.sim.checks.partial_evaluation import evaluate_anyway
 from peerupgrade.lab.sim.job_runner import JobRunner
 from peerupgrade.lab.sim.machines.application import COLLECTION, SimApplication, formats
 from peerupgrade.lab.sim.machines.hook_runner import HookRun, announced, registered
@@ -136,6 +137,7 @@ class World(Kernel):
             supervision=None if machine.has_program else self.config.supervision,
             checks=self.config.checks,
             gossiping=gossiping if gossip_s else None,
+            on_left_out=evaluate_anyway,
         )
         self.narrate(f"{machine.name} starts with {config.installed}")
         self.expect_report(machine)

@@ -65,6 +65,8 @@ MUTANTS = [
     Mutant("R73 freeze", "the store raises after a freeze has begun", part="freezes"),
     Mutant("R73 partitions", "the store raises without its partitions", part="data_layout"),
     Mutant("R73 probation", "another decision is sent ahead as a raise", part="RAISED"),
+    Mutant("depends role", "a member never stands for election", part="registered"),
+    Mutant("depends gossip", "gossip misses a record that was saved", part="saved"),
     Mutant("gossip older", "an older release is not told of a switch", "False"),
     Mutant("gossip unsettled", "a switch stays unknown while the store is down", "True"),
     Mutant("gossip uncounted", "a node that was left behind seems to follow", part="_is_shown"),

@@ -16,7 +16,9 @@ _T = TypeVar("_T")
 
 def clone_core(core: NodeCore, rng: Rng) -> NodeCore:
     """Return a copy that changes independently, and draws from `rng`."""
-    node = _copy(core, "timers mastership converter prober node_upgrade preparation judgement")
+    node = _copy(
+        core, "timers mastership converter prober node_upgrade preparation judgement _evaluated"
+    )
     node.membership = own = _copy(core.membership, "lease switch disk registration calls")
     node.master = _copy(
         core.master, "hooks conversion moving witness attendance quarantine known pauses"

@@ -1,0 +1,39 @@
+"""Checks that a node leaves out only the parts of its work that would have done nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import fields
+from functools import cache
+from operator import attrgetter
+from typing import Any
+
+from peerupgrade.core.node import NodeCore, Part
+from peerupgrade.lab.sim.checks.judging import ViolationError
+
+# The objects that each part may change without an effect that shows it.
+_STATE_OF: Mapping[str, Callable[[NodeCore], tuple[Any, ...]]] = {
+    "role": lambda node: (node.mastership, node.master.quarantine),
+    "turn": lambda node: (node.preparation, node.node_upgrade),
+    "checks": lambda node: (node.judgement,) if node.checks else (),
+    "conversion": lambda node: (node.converter,),
+    "gossip": lambda node: (node.gossip, node.heartbeat) if node.gossip else (),
+}
+
+
+@cache
+def _reader(kind: Any) -> Callable[[object], object]:
+    return attrgetter(*(field.name for field in fields(kind)))
+
+
+def evaluate_anyway(node: NodeCore, part: Part, now: float) -> None:
+    """Evaluate a part that the node has left out; raise `ViolationError` if that does anything."""
+    machines = [(_reader(one.__class__), one) for one in _STATE_OF[part.name](node)]
+    before = [read(one) for read, one in machines]
+    effects = part.evaluate(node, now)
+    if effects or before != [read(one) for read, one in machines]:
+        missed = ", ".join(map(str, effects)) or "a change of its state"
+        raise ViolationError(
+            f"the part {part.name!r} of {node.config.id} depends on more than it declares,"
+            f" and has missed {missed}"
+        )
