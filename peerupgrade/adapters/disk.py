@@ -25,7 +25,12 @@ from pathlib import Path
 from peerupgrade.adapters.compat import first_format
 from peerupgrade.adapters.posix import IS_POSIX, keep_from_forks
 from peerupgrade.adapters.replacing import open_draft
-from peerupgrade.adapters.wire.fields import RESTORE_HINT, persisted_from_bytes, persisted_to_bytes
+from peerupgrade.adapters.wire.fields import (
+    RESTORE_HINT,
+    ChangeEncoder,
+    persisted_from_bytes,
+    persisted_to_bytes,
+)
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.reading.texts import warn_once
 from peerupgrade.core.messages.effects import PersistedState
@@ -148,6 +153,7 @@ class FileDisk:
         self.directory = directory
         self._path = directory / _FILE
         self._fd: int | None = None  # None: the next save creates a new file
+        self._encoder = ChangeEncoder()
         self._number = 0  # of the last save
         self._slot_bytes = 0  # until the first attempt to save
         self._directory_fd = open_state_directory(directory)
@@ -173,7 +179,7 @@ class FileDisk:
 
     def save(self, state: PersistedState) -> None:
         """Save the state so that it survives a crash, or raise `OSError` and keep the old one."""
-        payload = persisted_to_bytes(state)
+        payload = persisted_to_bytes(state, self._encoder)
         try:
             if not self._slot_bytes:
                 self._save_first(payload)

@@ -35,6 +35,7 @@ from peerupgrade.adapters.redis.requirements import require_commands
 from peerupgrade.adapters.redis.scripts import Script
 from peerupgrade.adapters.redis.servers import PartitionClient, Servers
 from peerupgrade.adapters.wire.fields import (
+    ChangeEncoder,
     RecordChange,
     broadcast_from_text,
     broadcast_to_text,
@@ -250,6 +251,7 @@ class RedisStore:
             receipts=self.receipts,
             is_partition=self._is_partition,
         )
+        self._report_fields = ChangeEncoder()
         self.known: ClusterRecord | None = None
         self.newest: ClusterRecord | None = None
         self._members: Mapping[str, Member] = {}  # of the last snapshot, by their stored text
@@ -370,7 +372,8 @@ class RedisStore:
         if self._is_partition:
             script = _IN_PARTITION.get(type(request), script)
         known = None if isinstance(request, ReadSnapshot) else self.known
-        ask = msgspec.json.encode(_arguments(request, known))
+        fields = self._report_fields(request) if type(request) is Report else None
+        ask = msgspec.json.encode(fields or _arguments(request, known))
         mark = "" if known is None else mark_of(known)
         args = (*self._targets, ask, mark)
         writes = not isinstance(request, ControlRead)

@@ -13,11 +13,13 @@ import struct
 import zlib
 from collections.abc import Callable, Mapping
 from functools import cache, lru_cache, partial
+from itertools import compress
+from operator import is_not
 from typing import Any, TypeVar, cast, get_args, get_type_hints
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, astuple
 
 from peerupgrade.base.wording.foreign_text import to_json
 from peerupgrade.core.messages import broadcasts
@@ -136,7 +138,8 @@ def broadcast_from_text(text: str | bytes) -> broadcasts.Broadcast | RecordChang
 
 def broadcast_to_text(message: broadcasts.FloorAcknowledged) -> bytes:
     """Encode the acknowledgement of a floor, the only broadcast that no Lua script writes."""
-    return msgspec.json.encode({**_flat(message), "kind": "floor_acknowledged"})
+    texts = {name: str(value) for name, value in asdict(message).items()}
+    return msgspec.json.encode({**texts, "kind": "floor_acknowledged"})
 
 
 def _flat(value: Struct) -> dict[str, str]:
@@ -144,11 +147,47 @@ def _flat(value: Struct) -> dict[str, str]:
     return cast("dict[str, str]", _to_fields(value))
 
 
+class ChangeEncoder:
+    """Converts successive values of one type to maps of strings, and only their changed fields.
+
+    A node saves and reports much the same again and again, and a raise waits for that. The result
+    of a call is valid until the next one.
+    """
+
+    def __init__(self) -> None:
+        self._values: tuple[object, ...] = ()
+        self._fields: _Fields = {}
+        self._record: ChangeEncoder | None = None  # for a cluster record in the value
+
+    def __call__(self, value: Struct) -> _Fields:
+        """Return the map of strings for the next value."""
+        values = astuple(value)
+        items = zip(value.__struct_fields__, values, strict=True)
+        # Equality would not do, because equal versions can have different texts.
+        changed = dict(
+            compress(items, map(is_not, values, self._values)) if self._fields else items
+        )
+        if isinstance(record := changed.get("record"), ClusterRecord):
+            self._record = self._record or ChangeEncoder()
+            changed["record"] = ""  # it keeps its place in the order
+            converted = {**_converted(type(value), changed), "record": self._record(record)}
+        else:
+            converted = _converted(type(value), changed)
+        self._fields.update(cast("_Fields", converted))
+        self._values = values
+        return self._fields
+
+
 def _to_fields(value: Struct) -> _Fields:
-    fields: dict[str, Any] = asdict(value)
-    for name, key_name in _version_fields(type(value)):
-        version = fields[name]
-        fields[name], fields[key_name] = (version.text, version.key) if version else ("", "")
+    return _converted(type(value), asdict(value))
+
+
+def _converted(struct: type, fields: dict[str, Any]) -> _Fields:
+    """Replace the values of some fields of a struct by their texts, and add the versions' keys."""
+    for name, key_name in _version_fields(struct):
+        if name in fields:
+            version = fields[name]
+            fields[name], fields[key_name] = (version.text, version.key) if version else ("", "")
     for name, item in fields.items():
         kind = type(item)
         if kind is int:  # most fields need no call, which matters in a raise
@@ -271,9 +310,9 @@ _HEADER = struct.Struct(">4sBII")  # magic, format, length of what follows, its 
 RESTORE_HINT = "restore the file from a backup, or remove it and start the node with a new name"
 
 
-def persisted_to_bytes(state: PersistedState) -> bytes:
+def persisted_to_bytes(state: PersistedState, encoder: ChangeEncoder | None = None) -> bytes:
     """Encode a node's state for its disk, as a header with a checksum followed by msgpack."""
-    payload = msgspec.msgpack.encode(_to_fields(state))
+    payload = msgspec.msgpack.encode((encoder or _to_fields)(state))
     return _HEADER.pack(_MAGIC, _FORMAT, len(payload), zlib.crc32(payload)) + payload
 
 

@@ -20,6 +20,7 @@ from peerupgrade.adapters.wire import (
     request_to_fields,
     tombstone_from_fields,
 )
+from peerupgrade.adapters.wire.fields import ChangeEncoder
 from peerupgrade.core.messages.broadcasts import (
     LockReleased,
     MasterHeartbeat,
@@ -343,3 +344,20 @@ class TestMemory:
         header = struct.pack(">4sBII", b"PEER", 1, len(payload), zlib.crc32(payload))
         with pytest.raises(DataError):
             persisted_from_bytes(header + payload)
+
+
+@given(st.lists(st.tuples(st.none() | records, texts), min_size=2, max_size=5))
+def test_encoding_only_the_changes_gives_the_same_bytes_as_encoding_everything(steps):
+    encoder, state = ChangeEncoder(), PersistedState()
+    for record, token in steps:
+        if record is not None and state.record is not None:  # most fields stay, as in a raise
+            record = replace(state.record, acting=record.acting, hold=record.hold)
+        state = replace(state, record=record, token=token)
+        assert persisted_to_bytes(state, encoder) == persisted_to_bytes(state)
+
+
+def test_another_text_of_an_equal_version_is_a_change():
+    encoder = ChangeEncoder()
+    for text in ("1.0", "1.0.0"):
+        saved = persisted_to_bytes(PersistedState(confirmed=parse_version(text)), encoder)
+        assert persisted_from_bytes(saved).confirmed.text == text
