@@ -247,6 +247,7 @@ class Follower:
         own = self._own
         if not own.switch.is_current(attempt):
             return []
+        had_failed = bool(own.failure)
         version, own.failure = own.switch.end_switch(), ""
         if own.may_run_unconfirmed and not own.may_operate:
             own.switch.last = Behaviour(version)
@@ -264,7 +265,9 @@ class Follower:
         newest = own.disk.newest
         if own.switch.previous is not None and owed_switch(own.switch, newest) is not None:
             effects += own.disk.save(replace(newest, owed_from=None))
-        return effects + self.adopt_acting_version() + self.request_next(now)
+        effects += self.adopt_acting_version()
+        # The switch itself is reported when the older operations have ended (R15).
+        return effects + self.request_next(now) if had_failed else effects
 
     def switch_failed(self, now: float, attempt: int, error: str) -> list[Effect]:
         """Keep the previous version, report the callbacks' error, and schedule another attempt."""

@@ -235,9 +235,9 @@ class Membership:
             return None
         # A restart or a task does not hold a raise. If the node leaves for one after it has
         # acknowledged the floor, the cluster may settle without it, so it must not serve alone.
-        saved, newest = self.persisted_state.record, self.newest_record
+        saved, newest = self.disk.saved.record, self.newest_record if self.is_in_upgrade else None
         # mutant: R83 raise
-        if self.is_in_upgrade and saved and newest and newest.floor != saved.acting:
+        if saved and newest and newest.floor != saved.acting:
             return None
         settled = self.operating is not None and not registration.admit_again
         return self.config.installed if settled else known
