@@ -98,6 +98,7 @@ class GossipLink:
         keyring_file: KeyringFile | None,
     ) -> None:
         self._udp, self._listener = sockets
+        self._family = self._udp.family  # each read of that property looks up an enumeration
         self.address = address
         self._frames = frames
         self._keyring_file = keyring_file
@@ -198,7 +199,7 @@ class GossipLink:
         if self._is_closed:
             return
         try:
-            target = to_target(to, self._udp.family)
+            target = to_target(to, self._family)
             datagram = self._frames.datagram(packet)
             if datagram is None:
                 self._start_stream(target, self._frames.stream(packet))
@@ -223,7 +224,7 @@ class GossipLink:
 
     async def _send_stream(self, target: SocketAddress, frame: bytes) -> None:
         try:
-            with socket.socket(self._udp.family, socket.SOCK_STREAM) as stream:
+            with socket.socket(self._family, socket.SOCK_STREAM) as stream:
                 stream.setblocking(False)
                 async with asyncio.timeout(STREAM_S):
                     await self._loop.sock_connect(stream, target)

@@ -262,7 +262,8 @@ class NodeCore:
         own, gossip = self.membership, self.gossip
         if gossip is None or self.heartbeat is None:
             return ()
-        if not own.may_operate or self.heartbeat.is_withheld or gossip.has_waiting_news:
+        is_overdue = own.now_s >= self.heartbeat.withheld_until_s  # mutant: depends time
+        if is_overdue or gossip.has_waiting_news or not own.may_operate:
             return None
         state = (own.disk.newest.incarnation, own.switch.version, own.config, own.process.announced)
         # mutant: depends gossip

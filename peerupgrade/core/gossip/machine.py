@@ -609,6 +609,8 @@ class Gossip:
 
     def _introduce(self, addresses: tuple[str, ...]) -> list[Effect]:
         """Send the states of all known nodes to these addresses, and ask for the same in return."""
+        if not addresses:
+            return []
         here = self.config.address
         table = self._table(answer_to=here)
         others = dict.fromkeys(address for address in addresses if address != here)

@@ -12,6 +12,7 @@ it has settled without this node, or if a node of an older release draws no such
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 
 from peerupgrade.core.gossip.machine import Gossip
 from peerupgrade.core.gossip.roster import as_implied, settled_version
@@ -29,17 +30,18 @@ class OwnHeartbeat:
     """Keeps this node's heartbeat true.
 
     Attributes:
-        is_withheld: Whether the news of a switch waits, because the raise is about to settle.
+        withheld_until_s: Until when the news of a switch waits for the raise to settle; infinite
+            if no news waits.
     """
 
     membership: Membership
     gossip: Gossip
-    is_withheld: bool = False
+    withheld_until_s: float = inf
     _told: tuple[object, ...] = ()  # all but the operating version, as the others were last told
 
     def is_in_raise(self, now: float) -> bool:
         """True from the announcement of a raise until it has settled, unless that takes long."""
-        if self._raise_lasts_s(now) >= _CONFIRMED_S:
+        if now >= self._raise_began_s + _CONFIRMED_S:
             return False
         record = self.membership.newest_record
         return record is not None and (record.is_raising or not record.is_settled)
@@ -47,7 +49,7 @@ class OwnHeartbeat:
     def reconcile(self, now: float) -> list[Effect]:
         """Give gossip a new heartbeat, if the others would be wrong about this node otherwise."""
         own, me = self.membership, self.gossip.me
-        self.is_withheld = False
+        self.withheld_until_s = inf
         if not own.registered:
             return self._reconcile_unregistered(now)
         state = (own.newest_incarnation, own.config, own.member_state, own.process.announced)
@@ -55,8 +57,8 @@ class OwnHeartbeat:
         if me is not None and state == self._told:
             if self._is_shown(operating, me, record):
                 return []
-            self.is_withheld = bool(operating and me.operating) and self._may_settle(now)
-            if self.is_withheld:
+            if operating and me.operating and now < (settled_by_s := self._settled_by_s()):
+                self.withheld_until_s = settled_by_s
                 return []
         self._told = state
         return self._tell(now, self.gossip.config.address, operating, record)
@@ -83,16 +85,17 @@ class OwnHeartbeat:
             return False
         return as_implied(me, record).operating == operating
 
-    def _may_settle(self, now: float) -> bool:
-        """True while it is worth waiting for the record that makes this node's switch known."""
+    def _settled_by_s(self) -> float:
+        """Return until when it is worth waiting for the record that makes a switch known."""
         roster, record = self.gossip.roster, self.gossip.record
         if record is None or record.is_settled:
-            return False
+            return -inf
         patience_s = _CONFIRMED_S + _CONFIRMED_PER_NODE_S * len(roster.present)
-        return self._raise_lasts_s(now) < patience_s  # mutant: gossip unsettled
+        return self._raise_began_s + patience_s  # mutant: gossip unsettled
 
-    def _raise_lasts_s(self, now: float) -> float:
-        return now - max(self.membership.announcement.at_s, self.membership.switch.began_s)
+    @property
+    def _raise_began_s(self) -> float:
+        return max(self.membership.announcement.at_s, self.membership.switch.began_s)
 
     def _tell(
         self, now: float, address: str, operating: str, record: ClusterRecord | None

@@ -5,12 +5,16 @@ from random import Random
 
 import pytest
 
+from peerupgrade.core import node
+from peerupgrade.core.liveness import own_heartbeat
 from peerupgrade.core.messages.packets import Table
 from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.network import Network
 from peerupgrade.lab.sim.world import World
 from tests.lab.sim.test_raise_ahead import run_until
+from tests.support.values import replace
 
 
 def cluster(count, **config):
@@ -90,7 +94,8 @@ def test_a_node_of_an_older_release_is_told_of_every_switch():
     assert all(shown(machines, of) == {"1.1"} for of in machines)
 
 
-def test_nodes_tell_each_other_if_the_store_goes_down_before_the_raise_has_settled():
+def test_nodes_tell_each_other_if_the_store_goes_down_before_the_raise_has_settled(monkeypatch):
+    monkeypatch.setattr(own_heartbeat, "_CONFIRMED_PER_NODE_S", 0.2)  # wait like 160 nodes
     world, machines = cluster(4)
     upgrade(world, machines[-1])
     assert run_until(world, lambda: str(world.store.state.record.acting) == "1.1", 1.0)
@@ -123,3 +128,13 @@ def test_a_node_that_has_died_keeps_the_version_that_it_had_then():
     wait(world, 4.0)
     assert shown(others, others[0]) == {"2.0"}
     assert shown(others, dead) == {"1.1"}
+
+
+@pytest.mark.parametrize("name", ["role", "gossip"])
+def test_the_simulator_notices_a_part_that_depends_on_more_than_it_declares(name, monkeypatch):
+    parts = [
+        replace(one, depends_on=lambda _: ()) if one.name == name else one for one in node.PARTS
+    ]
+    monkeypatch.setattr(node, "PARTS", parts)
+    with pytest.raises(ViolationError, match=f"the part '{name}' of n. depends on more"):
+        cluster(3)
