@@ -167,13 +167,12 @@ class ChangeEncoder:
         changed = dict(
             compress(items, map(is_not, values, self._values)) if self._fields else items
         )
-        if isinstance(record := changed.get("record"), ClusterRecord):
+        nested = {}
+        if isinstance(changed.get("record"), ClusterRecord):
             self._record = self._record or ChangeEncoder()
+            nested["record"] = cast("dict[str, str]", self._record(changed["record"]))
             changed["record"] = ""  # it keeps its place in the order
-            converted = {**_converted(type(value), changed), "record": self._record(record)}
-        else:
-            converted = _converted(type(value), changed)
-        self._fields.update(cast("_Fields", converted))
+        self._fields |= _converted(type(value), changed) | nested
         self._values = values
         return self._fields
 

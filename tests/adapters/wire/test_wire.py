@@ -349,9 +349,10 @@ class TestMemory:
 @given(st.lists(st.tuples(st.none() | records, texts), min_size=2, max_size=5))
 def test_encoding_only_the_changes_gives_the_same_bytes_as_encoding_everything(steps):
     encoder, state = ChangeEncoder(), PersistedState()
-    for record, token in steps:
-        if record is not None and state.record is not None:  # most fields stay, as in a raise
-            record = replace(state.record, acting=record.acting, hold=record.hold)
+    for drawn, token in steps:
+        record = drawn
+        if drawn is not None and state.record is not None:  # most fields stay, as in a raise
+            record = replace(state.record, acting=drawn.acting, hold=drawn.hold)
         state = replace(state, record=record, token=token)
         assert persisted_to_bytes(state, encoder) == persisted_to_bytes(state)
 
