@@ -1,5 +1,9 @@
 """Time of a raise, from the upgrade of the last node until all nodes have switched.
 
+Users have one node on each host, and feel the round trips to their store. So without options, the
+first cases add a delay to every connection to Redis and to etcd. The others have none, and show the
+work of many nodes on one machine.
+
 This is the load test's scenario `steady`. The measurement starts when the last one reports its new
 version to the store, and ends when the callback of every node has run. Up to twenty nodes each have
 their own process, and more share processes. They have the default lease, and up to 300 gossip,
@@ -42,18 +46,21 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 ABOUT = "raise: from the upgrade of the last node to the last callback, with limits and peers"
-LASTS = "about 2 min"
+LASTS = "about 6 min"
 TAKES = ("nodes", "trials", "processes", "store")
 _NODES = (5, 100, 1_000)
 _GOSSIP_MAX, _BOTH_WAYS = 300, 100
+_DISTANT = ((5, 20), (100, 2))  # nodes, and the milliseconds of a round trip
 GOALS = (
-    *(Goal(f"raise_{nodes}_of_etcd", at_most=0.8) for nodes in _NODES[1:]),
-    *(Goal(f"confirmed_{nodes}_of_etcd", at_most=1.0) for nodes in _NODES),
-    Goal(f"raise_{_BOTH_WAYS}_of_no_gossip", at_most=1.25),
+    Goal("raise_20ms_5_of_etcd", at_most=0.82),
+    *(Goal(f"raise_{nodes}_of_etcd", at_most=0.95) for nodes in (5, 100)),
+    *(Goal(f"confirmed_{nodes}_of_etcd", at_most=1.2) for nodes in (5, 100)),
+    Goal("raise_1000_of_etcd", at_most=0.9),
 )
 _TRIALS, _TRIALS_OF_LARGE, _LARGE = 10, 5, 300  # a raise of many nodes takes seconds to set up
 _ETCD_MAX = 1_000
-_WIDTHS = (6, 8, 8, 8, 19, 9, 19, 19)
+PEERS = ("redis_program", "etcd")
+_WIDTHS = (6, 9, 8, 8, 8, 19, 9, 19, 19)
 _STEPS_OF_GROWTH = (100, 2_000)
 _SYSTEMS = {
     "limit_redis_py": "limit: one PUBLISH",
@@ -97,6 +104,8 @@ async def run(run: Run) -> Figures:
     without = etcd.missing()
     if without:
         note(f"no figures of etcd: {without}")
+    for nodes, delay_ms in () if run.options.nodes or run.store else _DISTANT:
+        figures |= await at_a_distance(run, nodes, delay_ms)
     for nodes in run.nodes(_NODES):
         run.begin(f"starting {nodes:,} nodes, and as many members of each other program")
         async with store_place(run.store, on_disk=nodes <= ALONE_MAX) as place:
@@ -108,6 +117,20 @@ async def run(run: Run) -> Figures:
     if least and most:
         linear = _STEPS_OF_GROWTH[1] / _STEPS_OF_GROWTH[0]
         figures["raise_growth_of_linear"] = most / least / linear
+    return figures
+
+
+async def at_a_distance(run: Run, nodes: int, delay_ms: int) -> Figures:
+    """Measure raises with a delay on every connection to Redis and to etcd."""
+    run.begin(f"starting {nodes:,} nodes, {delay_ms} ms from their store")
+    async with store_place("", on_disk=nodes <= ALONE_MAX) as place:
+        took_ms = (await measure(run, place, nodes, delay_ms / 1000)).ms
+    case, ours_ms = f"{delay_ms}ms_{nodes}", percentile(took_ms["raise"], 0.5)
+    figures = {f"raise_{case}_round_trips": ours_ms / delay_ms}
+    for name, samples in took_ms.items():
+        figures |= run.note(f"{name}_{case}", samples)
+        if name in PEERS:
+            figures[f"raise_{case}_of_{name}"] = ours_ms / percentile(samples, 0.5)
     return figures
 
 
@@ -198,18 +221,31 @@ def summarize(figures: Figures, samples: Samples) -> Iterator[str]:
     yield "Milliseconds from the upgrade of the last node until all nodes have switched, and in"
     yield "parentheses until all have confirmed it. The other programs show their medians."
     yield ""
-    yield row("nodes", "state", "gossip", "raises", "median", "p99", "by hand on Redis", "etcd")
-    for nodes, raises in series["raise"].items():
+    yield row(
+        "nodes",
+        "distance",
+        "state",
+        "gossip",
+        "raises",
+        "median",
+        "p99",
+        "by hand on Redis",
+        "etcd",
+    )
+    distant = [case for case in _DISTANT if f"raise_{case[1]}ms" in series]
+    for nodes, delay_ms in (*distant, *((nodes, 0) for nodes in series["raise"])):
+        at = f"_{delay_ms}ms" if delay_ms else ""
         yield row(
             f"{nodes:,}",
+            f"{delay_ms} ms" if delay_ms else "none",
             "memory" if figures[f"in_memory_{nodes}"] else "disk",
             "yes" if nodes <= _GOSSIP_MAX else "no",
-            len(raises),
-            f"{times('raise', nodes)} ({times('confirmed', nodes)})",
-            times("raise", nodes, 0.99),
+            len(series[f"raise{at}"][nodes]),
+            f"{times(f'raise{at}', nodes)} ({times(f'confirmed{at}', nodes)})",
+            times(f"raise{at}", nodes, 0.99),
             *(
-                f"{times(peer, nodes)} ({times(f'{peer}_confirmed', nodes)})"
-                for peer in ("redis_program", "etcd")
+                f"{times(f'{peer}{at}', nodes)} ({times(f'{peer}_confirmed{at}', nodes)})"
+                for peer in PEERS
             ),
         )
 

@@ -15,12 +15,11 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 
-from benchmarks.convergence import measure
+from benchmarks.convergence import PEERS, at_a_distance
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.peers import etcd
 from benchmarks.pictures import Samples
 from peerupgrade import Node, Settings
-from peerupgrade.lab.loadtest.crowd import ALONE_MAX
 from peerupgrade.lab.loadtest.store import store_place
 from tests.support.distance import distant_url
 
@@ -29,11 +28,10 @@ LASTS = "about 4 min"
 TAKES = ("nodes", "trials", "processes", "delay")
 _NODES, _DELAYS_MS = (5, 100), (2, 20, 80)
 GOALS = (
-    Goal("raise_20ms_5_of_etcd", at_most=0.85),
+    Goal("raise_20ms_5_of_etcd", at_most=0.82),
     Goal("raise_20ms_5_of_redis_program", at_most=1.0),
     Goal("raise_20ms_100_of_etcd", at_most=1.05),
 )
-_PEERS = ("redis_program", "etcd")
 _STARTS = 5
 
 
@@ -43,21 +41,8 @@ async def run(run: Run) -> Figures:
         note(f"no figures of etcd: {without}")
     for delay_ms in run.options.delay or _DELAYS_MS:
         for nodes in run.nodes(_NODES):
-            run.begin(f"starting {nodes:,} nodes, {delay_ms} ms from their store")
-            figures |= await _raises(run, nodes, delay_ms)
+            figures |= await at_a_distance(run, nodes, delay_ms)
         figures |= await _starts(run, delay_ms)
-    return figures
-
-
-async def _raises(run: Run, nodes: int, delay_ms: int) -> Figures:
-    async with store_place("", on_disk=nodes <= ALONE_MAX) as place:
-        took_ms = (await measure(run, place, nodes, delay_ms / 1000)).ms
-    case, ours_ms = f"{delay_ms}ms_{nodes}", percentile(took_ms["raise"], 0.5)
-    figures = {f"raise_{case}_round_trips": ours_ms / delay_ms}
-    for name, samples in took_ms.items():
-        figures |= run.note(f"{name}_{case}", samples)
-        if name in _PEERS:
-            figures[f"raise_{case}_of_{name}"] = ours_ms / percentile(samples, 0.5)
     return figures
 
 
@@ -94,7 +79,7 @@ def summarize(figures: Figures, _samples: Samples) -> Iterator[str]:
     for name, value in figures.items():
         match name.split("_"):
             case ["raise", delay, nodes, "round", "trips"]:
-                ours, *peers = (median(f"{one}_{delay}_{nodes}") for one in ("raise", *_PEERS))
+                ours, *peers = (median(f"{one}_{delay}_{nodes}") for one in ("raise", *PEERS))
                 yield row(delay, nodes, ours, f"{value:.1f}", *peers)
             case ["start", delay, "round", "trips"]:
                 starts.append(f"With {delay}, a start takes as long as {value:.1f} round trips.")

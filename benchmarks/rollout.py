@@ -2,7 +2,8 @@
 
 One process has the node that is master until its own upgrade, which is the last one. The other
 nodes share two more, so that no event loop has more to do than a processor can. All state is
-kept in memory.
+kept in memory. The whole time mostly shows how the nodes share the processors, so growth is judged
+by the master's processor time for each node, and by the bytes that each node receives.
 
 The time of a scrape includes waiting for a processor that those keep busy; its processor time does
 not. A second rollout has slow steps and a larger budget, so that many turns are under way at once.
@@ -34,7 +35,6 @@ GOALS = (
     Goal("rollout_2000_s", at_most=120.0),
     Goal("rollout_2000_masters_lost", at_most=0.0),
     Goal("slow_2000_masters_lost", at_most=0.0),
-    Goal("growth_of_time_per_node", at_most=1.5),
     Goal("growth_of_master_cpu_per_node", at_most=2.0),
     Goal("growth_of_bytes_per_node", at_most=6.0),
     Goal("growth_of_slow_bytes_per_node", at_most=6.0),
@@ -77,7 +77,6 @@ async def run(run: Run) -> Figures:
             figures[f"slow_{nodes}_{name}"] = slow[name]
     if len(sizes) > 1:
         for growth, name in (
-            ("time_per_node", "rollout_{}_ms_per_node"),
             ("master_cpu_per_node", "rollout_{}_master_cpu_ms_per_node"),
             ("bytes_per_node", "rollout_{}_kib_per_node"),
             ("slow_bytes_per_node", "slow_{}_kib_per_node"),

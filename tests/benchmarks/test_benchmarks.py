@@ -147,6 +147,7 @@ MEASURED = {
         ("collections", ["--scale", "0.02"]),
         pytest.param("embedding", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
         ("gossip_packets", ["--scale", "0.01"]),
+        pytest.param("raise_packets", [], marks=pytest.mark.trial),
         pytest.param("migration", ["--scale", "0.002"], marks=pytest.mark.trial),
         pytest.param("partitions", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
         pytest.param("plan", ["--scale", "0.1"], marks=pytest.mark.trial),
