@@ -28,7 +28,7 @@ _RECEIVE_BUFFER_BYTES = 4 * 1024 * 1024  # all nodes may answer at the same time
 _BIND_ATTEMPTS = 32
 _OTHER_HINT = "give an address of this machine and a free port; port 0 takes any free one"
 _HINTS = {
-    errno.EADDRINUSE: "give a free port, or end what listens there; this names it: ss -ltnp",
+    errno.EADDRINUSE: "give a free port, or end what listens there; this names it: ss -ltunp",
     errno.EACCES: "give a port from 1024 on, or let the agent use lower ones; in a unit of systemd:"
     " AmbientCapabilities=CAP_NET_BIND_SERVICE",
 }
@@ -118,8 +118,7 @@ def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
             udp = bind_one("gossip", socket.SOCK_DGRAM, host, listener.getsockname()[1])
         except ConfigError as error:
             listener.close()
-            number = isinstance(error.__cause__, OSError) and error.__cause__.errno
-            if port or number != errno.EADDRINUSE or attempt == _BIND_ATTEMPTS - 1:
+            if port or not is_port_taken(error) or attempt == _BIND_ATTEMPTS - 1:
                 raise
             continue  # the port is only free for TCP
         listener.listen(128)
@@ -127,6 +126,11 @@ def bind(host: str, port: int) -> tuple[socket.socket, socket.socket]:
             udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
         return udp, listener
     raise AssertionError("unreachable")
+
+
+def is_port_taken(error: ConfigError) -> bool:
+    """True if a socket could not be bound only because another one has its port."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE
 
 
 def bind_one(

@@ -248,7 +248,8 @@ class Agent:
         held: Collection[str] = (*earlier.held, *of_program)
         if not earlier.held:
             held = held_addresses(settings, (*self._held, *of_program), file)
-        await self._build(settings, held)
+        await check_connections(settings, held)
+        self._compose(settings)
         for problem in self._missing_programs():
             raise problem
         for address in of_program:
@@ -261,11 +262,6 @@ class Agent:
         brought = brought_by(self._turn_steps) - {"run"}
         return missing_programs(self._own, brought, self.settings.installed)
 
-    async def _build(self, settings: Settings, held: Collection[str]) -> AgentNode:
-        """Build the node for a start or for `--check`, or raise `ConfigError` about a setting."""
-        await check_connections(settings, held)
-        return self._compose(settings)
-
     async def run(self) -> ExitCode:
         """Run until the end, and return the exit code or raise the node's `PeerUpgradeError`."""
         self._catch_signals()
@@ -273,7 +269,9 @@ class Agent:
             if os.getpid() == 1:
                 stack.callback(asyncio.create_task(reap_orphans()).cancel)
             listener = await self._reopen_port(stack)
-            self._node = await self._build(await self._with_installed(), self._handover.held)
+            settings = await self._with_installed()
+            await check_connections(settings, self._handover.held, is_start=True)
+            self._node = self._compose(settings)
             internals_of(self._node).role.listener = listener
             for problem in self._missing_programs():
                 log.warning("%s", problem)

@@ -163,12 +163,15 @@ class NodeCore:
         self.node_upgrade = NodeUpgrade(self.membership, self.prober, self.preparation)
         self.judgement = Judgement(self.checks, self.membership, self.prober, self.timers)
         self.converter = Converter(self.timers, self.config.collections, self.pace)
-        if self.gossiping is not None:
-            self.gossip = Gossip(self.gossiping, self.rng, self.timers)
-            self.heartbeat = OwnHeartbeat(self.membership, self.gossip)
-            self.gossip.is_quiet = self.heartbeat.is_in_raise
-            self.witness.roster = self.gossip.roster
-            self.judgement.others = self._nodes_of_other_releases
+        if self.gossiping is not None and self.gossiping.address:
+            self._begin_gossip(self.gossiping)
+
+    def _begin_gossip(self, config: GossipConfig) -> None:
+        self.gossip = Gossip(config, self.rng, self.timers)
+        self.heartbeat = OwnHeartbeat(self.membership, self.gossip)
+        self.gossip.is_quiet = self.heartbeat.is_in_raise
+        self.witness.roster = self.gossip.roster
+        self.judgement.others = self._nodes_of_other_releases
 
     def handle(self, now: float, event: inputs.Input) -> list[Effect]:
         """Handle one event, such as a reply or a timer, and return the actions to carry out.
@@ -489,8 +492,8 @@ class NodeCore:
             case inputs.Start():
                 return self.session.start() + self.prober.reset()
             case inputs.DetailsChanged():
-                if event.gossip and self.gossip is not None:
-                    self.gossip.move(now, event.gossip, self.config.loopback)
+                if event.gossip and event.gossip != self.membership.config.gossip:
+                    self._move_gossip(now, event.gossip)
                 return self.session.details_changed(now, event)
             case inputs.CallbacksChanged():
                 return self._callbacks_changed(now, event)
@@ -642,6 +645,13 @@ class NodeCore:
         return effects
 
     # --- gossip -----------------------------------------------------------------------------------
+
+    def _move_gossip(self, now: float, address: str) -> None:
+        """Gossip at a new address, which is the first one if the port was taken so far."""
+        if self.gossip is None and self.gossiping is not None:
+            self._begin_gossip(self.gossiping)
+        if self.gossip is not None:
+            self.gossip.move(now, address, self.config.loopback)
 
     def _gossip_timer(
         self,

@@ -2,11 +2,13 @@
 
 import os
 import signal
+import socket
 from urllib.parse import urlsplit
 
 import pytest
 import pytest_asyncio
 
+from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.cli import main
@@ -220,3 +222,30 @@ async def test_a_killed_node_is_reported_without_an_upgrade(agents):
     assert 0 < why["now_ms"] - told["since_ms"] < 30_000
     _, status, _ = await agents.ask("a", "status")
     assert ([one["name"] for one in status["degraded"]], status["blocker_count"]) == (["c"], 1)
+
+
+@pytest.mark.parametrize("kind", [socket.SOCK_DGRAM, socket.SOCK_STREAM], ids=["UDP", "TCP"])
+async def test_a_node_whose_port_is_taken_serves_and_gossips_once_that_is_free(agents, kind):
+    async def warnings():
+        findings = (await agents.ask("a", "doctor"))[1]["findings"]
+        return [one["text"] for one in findings if one["subject"] == "gossip"]
+
+    async def serves():
+        return (await agents.members("a")).get("b", {}).get("operating")
+
+    await agents.form("a")
+    with socket.socket(type=kind) as other:
+        other.bind(("127.0.0.1", free_port()))
+        if kind == socket.SOCK_STREAM:
+            other.listen()
+        address = "{}:{}".format(*other.getsockname())
+        agents.start("b", gossip=address)
+        assert await eventually(serves) == "1.0"
+        assert await warnings() == [
+            f"b runs without gossip, because another program listens on {address}"
+        ]
+        said = (agents.directory / "b.log").read_text()
+        assert f"without gossip, and will try again: gossip cannot listen on {address}" in said
+    await agents.until("a", ("b", "alive"))
+    await agents.until("b", ("a", "alive"))
+    assert await warnings() == []

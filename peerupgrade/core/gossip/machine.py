@@ -65,7 +65,7 @@ class GossipConfig(Struct, frozen=True):
     """The settings for a node's gossip, the pings and news that nodes send each other directly.
 
     Attributes:
-        address: The `host:port` at which the node is reached; "" if it does not gossip.
+        address: The `host:port` at which the node is reached; "" while its port is taken.
         join: The addresses of other nodes to try, in addition to those from the store.
         interval_s: The time from one ping to the next. All other times depend on it.
         network: The network of `address`; see `networks`. Members of other networks are ignored.

@@ -146,6 +146,8 @@ class Profile(Struct, frozen=True, kw_only=True):
 
     address: str = ""
     gossip: str = ""  # the `host:port` of its gossip; "" if it does not gossip
+    # The address for gossip whose port was taken at its start. It gossips once that is free.
+    taken_gossip: Annotated[str, levels.ANY] = ""
     # The id of its loopback interface; see `networks`. Older releases leave it empty.
     loopback: Annotated[str, levels.ANY] = ""
     zone: str = ""

@@ -190,6 +190,7 @@ class Declaration:
             restarts=callbacks.restarts,
             prepares=callbacks.prepares,
             gossip=gossiping.address if gossiping else "",
+            taken_gossip=settings.gossip if gossiping and not gossiping.address else "",
             loopback=loopback_id(),
             is_new_cluster=ports.is_new_cluster,
             is_store_intact=ports.is_store_intact,
@@ -214,7 +215,7 @@ class Declaration:
         if transport is None:
             return None
         address, join = transport.address, tuple(await resolve(self.settings.join))
-        return GossipConfig(address, join, network=network_of(address, loopback_id()))
+        return GossipConfig(address, join, network=address and network_of(address, loopback_id()))
 
 
 def _config(settings: Settings, scheme: Scheme) -> NodeConfig:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from peerupgrade.adapters.advertising import follows_store
 from peerupgrade.adapters.disk import FileDisk
 from peerupgrade.adapters.gossip import GossipLink
+from peerupgrade.adapters.gossip_waiting import WaitingLink
 from peerupgrade.adapters.posix import require_posix
 from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.base.wording.foreign_text import clean_text
@@ -67,7 +68,7 @@ from peerupgrade.runtime.program.guards import (
     Guards,
 )
 from peerupgrade.runtime.resources.connections import open_ports
-from peerupgrade.settings import ignored_variables, is_expected_back
+from peerupgrade.settings import Settings, ignored_variables, is_expected_back
 
 if TYPE_CHECKING:
     from peerupgrade.runtime.operators.operations import Operations
@@ -235,8 +236,9 @@ class Lifetime:
         driver.start()
         if transport is not None:
             await transport.start(driver.receive_packet)
-        if isinstance(transport, GossipLink) and follows_store(declared.effective_settings):
-            driver.spawn(_register_gossip(transport, driver, connected.core.config.gossip))
+        if isinstance(transport, GossipLink | WaitingLink):
+            settings = declared.effective_settings
+            driver.tasks.keep(partial(_register_gossip, transport, driver, settings))
         if declared.role.has_own_program:
             self.stop_at_end = StopAtEnd(self.stop, declared.effective_settings.stop_timeout_s)
         self._serve_callbacks(connected)
@@ -486,7 +488,12 @@ class Lifetime:
                 collection.announce_types()
 
 
-async def _register_gossip(link: GossipLink, driver: Driver, first: str) -> None:
-    """Register a gossip address that is found only after the start, as when DNS was down."""
-    if (address := await link.routed_address()) != first:
-        driver.feed(DetailsChanged(gossip=address))
+async def _register_gossip(
+    link: GossipLink | WaitingLink, driver: Driver, settings: Settings
+) -> None:
+    """Register a gossip address that comes after the start, as when its port was taken."""
+    if isinstance(link, WaitingLink):
+        link = await link.wait_open()
+        driver.feed(DetailsChanged(gossip=link.address))
+    if follows_store(settings):  # DNS may have been down
+        driver.feed(DetailsChanged(gossip=await link.routed_address()))

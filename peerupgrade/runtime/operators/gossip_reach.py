@@ -1,4 +1,4 @@
-"""The check of `peerupgrade doctor` that tells when members on several machines do not gossip."""
+"""The checks of `peerupgrade doctor` that tell when members do not gossip."""
 
 from __future__ import annotations
 
@@ -6,7 +6,22 @@ from peerupgrade.api.structs.status import Finding
 from peerupgrade.core.liveness.verdicts import judge
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.networks import BETWEEN_MACHINES
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, members_by_name
+
+
+def check_gossip_ports(snapshot: Snapshot) -> list[Finding]:
+    """Report the members that run without gossip, because another program has their port."""
+    return [
+        Finding(
+            "warning",
+            "gossip",
+            f"{member.id} runs without gossip, because another program listens on"
+            f" {member.taken_gossip}",
+            "end that program, which `ss -ltunp` names there, or give gossip another port",
+        )
+        for member in members_by_name(snapshot)
+        if member.taken_gossip and not member.gossip
+    ]
 
 
 def check_gossip_reach(snapshot: Snapshot) -> list[Finding]:

@@ -10,12 +10,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TypeAlias
 
-from peerupgrade.adapters.addresses import to_text
+from peerupgrade.adapters.addresses import is_port_taken, to_text
 from peerupgrade.adapters.advertising import check_advertised
 from peerupgrade.adapters.clock import BoottimeClock
 from peerupgrade.adapters.compat.first_format import own_store
 from peerupgrade.adapters.disk import FileDisk, NoDisk, has_persisted_state, read_state
 from peerupgrade.adapters.gossip import gossip_link
+from peerupgrade.adapters.gossip_waiting import gossip_transport
 from peerupgrade.adapters.ports import Disk
 from peerupgrade.adapters.redis.bus import RedisBus
 from peerupgrade.adapters.redis.keys import Keys
@@ -149,7 +150,9 @@ def _reply_timeout_s(settings: Settings) -> float:
     return min(max(REPLY_MIN_S, lock_timeout_s(settings.lock_ttl_s)), REPLY_MAX_S)
 
 
-async def check_connections(settings: Settings, held: Collection[str]) -> None:
+async def check_connections(
+    settings: Settings, held: Collection[str], *, is_start: bool = False
+) -> None:
     """Check that a node could start with these settings, without starting it.
 
     The check opens the node's sockets and closes them again. The store may be down.
@@ -158,6 +161,8 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
         settings: The settings to check.
         held: The addresses on which a running agent of this node listens. They do not count as
             taken, because a new agent would take them over from the running agent.
+        is_start: Whether the node is about to start, which it does even if its port for gossip is
+            taken.
 
     Raises:
         ConfigError: A node could not start with these settings.
@@ -177,8 +182,12 @@ async def check_connections(settings: Settings, held: Collection[str]) -> None:
         await check_listen(_unless_held(settings.listen, held))
     if settings.gossip:
         changed = replace(settings, gossip=_unless_held(settings.gossip, held))
-        async with gossip_link(changed):
-            pass
+        try:
+            async with gossip_link(changed):
+                pass
+        except ConfigError as error:
+            if not (is_start and is_port_taken(error)):
+                raise
 
 
 def _check_has_store(settings: Settings) -> None:
@@ -331,7 +340,7 @@ async def open_ports(
             receipts=own.receipts,
         )
         bus.refusals = refusals
-        transport = await stack.enter_async_context(gossip_link(settings, own.client))
+        transport = await stack.enter_async_context(gossip_transport(settings, own.client))
         try:
             await check_advertised(settings)
         except ConfigError as error:  # the node and its program can do without gossip
