@@ -21,6 +21,7 @@ from peerupgrade.api.structs.upgrade import Rollout, Upgrade
 from peerupgrade.cli.change import upgrade_logs
 from peerupgrade.cli.inspect import live
 from peerupgrade.cli.options.target import _POLL_S
+from peerupgrade.cli.terminal import show
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.model.schemes import parse_version
@@ -70,7 +71,8 @@ def test_status_fits_one_screen(run, node):
     assert max(map(len, out.splitlines())) <= 80
 
 
-def test_a_long_reason_wraps(run, node):
+def test_a_long_reason_wraps_on_a_terminal(run, node, monkeypatch):
+    monkeypatch.setattr(show, "_table_width", lambda: 80)
     snapshot_with(node, replace(RECORD, hold=replace(HOLD, reason="because " * 20)))
     _, out, _ = run("status")
     assert out.count("because") == 20
@@ -210,15 +212,14 @@ def test_without_gossip_there_is_no_topology(run, node):
     assert err == "peerupgrade: n1 does not gossip: start it with --gossip HOST:PORT\n"
 
 
-def test_long_cells_wrap(run, node):
+def test_a_long_name_stays_whole(run, node):
     node.the_gossip = None
     name = "a-name-of-a-node-that-is-" + "w" * 90
     members = {name: replace(MEMBERS["n2"], id=name)}
     report = node.the_report
     node.the_report = replace(report, snapshot=replace(report.snapshot, members=members))
     _, out, _ = run("members")
-    assert out.count("w") == 92  # with "was excluded" and "taken down"
-    assert max(map(len, out.splitlines())) <= 80
+    assert out.splitlines()[1].split()[:2] == [name, "serving"]
 
 
 def test_why_says_first_whether_an_operator_is_needed(run, node):

@@ -7,6 +7,7 @@ import time
 import pytest
 from fake_node import HOLD, MEMBERS, NOW_MS, RECORD
 
+from peerupgrade.cli.terminal import show
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.member import MembershipState, Slot
@@ -43,7 +44,8 @@ def table(out, heading):
     return [re.split(r" {2,}", line.strip()) for line in block.splitlines()[1:]]
 
 
-def test_a_plan_fits_one_screen(run, node):
+def test_a_plan_fits_one_screen(run, node, monkeypatch):
+    monkeypatch.setattr(show, "_table_width", lambda: 80)
     code, out, err = run(*PLAN)
     assert (code, err) == (ExitCode.OK, "")
     assert pairs(out) == [

@@ -33,6 +33,13 @@ def pasteable(text: str, space: str = " ") -> str:
     return _commands().sub(lambda found: _completed(found).replace(" ", space), text)
 
 
+def keep_commands_whole(text: str, space: str) -> str:
+    """Write the spaces of the commands in a text as `space`, and change nothing else."""
+    if "peerupgrade " not in text:
+        return text
+    return _commands().sub(lambda found: found[0].replace(" ", space), text)
+
+
 def _completed(found: re.Match[str]) -> str:
     command = found[0].removeprefix("peerupgrade ")
     words = re.findall(rf"{_QUOTED}|\S+", command)

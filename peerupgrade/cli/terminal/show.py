@@ -11,20 +11,21 @@ import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from textwrap import TextWrapper
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
 from peerupgrade.api.structs.base import Freshness
-from peerupgrade.cli.terminal.remedies import pasteable
+from peerupgrade.cli.terminal.remedies import keep_commands_whole, pasteable
 from peerupgrade.cli.terminal.values import moment, plain
 from peerupgrade.errors import ConfigError
 
+if TYPE_CHECKING:
+    from rich.text import Text
+
 _Row = TypeVar("_Row")
 
-_LAST_COLUMN_MIN = 16
 _ROWS_MAX = 60
-_UNBROKEN = "\0"  # stands for a space at which a line must not wrap
 
 
 def print_value(value: object) -> None:
@@ -71,33 +72,34 @@ class Outage:
 
 def print_pairs(pairs: Iterable[tuple[str, str]]) -> None:
     """Print names and values, one pair per line."""
-    from rich.table import Table
     from rich.text import Text
 
-    table = Table.grid(padding=(0, 2))
-    for name, value in pairs:
-        table.add_row(Text(name, style="bold"), Text(pasteable(value), overflow="fold"))
-    _print(table)
+    from peerupgrade.cli.terminal.columns import UNBROKEN, in_columns
+
+    rows = [(name.replace(" ", UNBROKEN), pasteable(value, UNBROKEN)) for name, value in pairs]
+    lines = (line for row in in_columns(rows, _table_width()) for line in row)
+    _print_lines(Text.assemble((name, "bold"), value.rstrip()) for name, value in lines)
 
 
 def print_table(headings: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
-    """Print rows under headings; long cells are wrapped."""
-    from rich.console import Console
-    from rich.table import Table
+    """Print rows under headings. On a terminal, long cells are wrapped between their words."""
     from rich.text import Text
 
-    cells = [[plain(cell) for cell in row] for row in rows]
-    widths = [max(map(len, column)) for column in zip(headings, *cells, strict=True)]
-    # The last column has the longest texts, so it wraps first.
-    others = sum(widths[:-1]) + 2 * len(widths[:-1])
-    only_last = others + _LAST_COLUMN_MIN <= Console().width
-    table = Table(box=None, pad_edge=False, padding=(0, 1))
-    for heading in headings[:-1]:
-        table.add_column(heading, overflow="fold", no_wrap=only_last)
-    table.add_column(headings[-1], overflow="fold")
-    for row in cells:
-        table.add_row(*(Text(cell, overflow="fold") for cell in row))
-    _print(table)
+    from peerupgrade.cli.terminal.columns import UNBROKEN, in_columns
+
+    cells = [[keep_commands_whole(plain(cell), UNBROKEN) for cell in row] for row in rows]
+    _print_lines(
+        Text("".join(line).rstrip(), style="" if number else "bold")
+        for number, row in enumerate(in_columns([headings, *cells], _table_width()))
+        for line in row
+    )
+
+
+def _table_width() -> int | None:
+    """Return the width of the terminal; None for a pipe, where a program expects one line a row."""
+    from rich.console import Console
+
+    return Console().width if sys.stdout.isatty() else None
 
 
 def split_rows(
@@ -121,13 +123,15 @@ def print_item(head: str, lines: Iterable[str]) -> None:
     from rich.console import Console
     from rich.text import Text
 
-    _print(Text(head, style="bold"))
+    from peerupgrade.cli.terminal.columns import UNBROKEN
+
+    _print_lines([Text(head, style="bold")])
     indent = " " * 4
     wrapper = TextWrapper(
         Console().width, indent, indent, break_long_words=False, break_on_hyphens=False
     )
     for line in "\n".join(lines).splitlines():
-        print(wrapper.fill(pasteable(line, _UNBROKEN)).replace(_UNBROKEN, " "))
+        print(wrapper.fill(pasteable(line, UNBROKEN)).replace(UNBROKEN, " "))
 
 
 def print_staleness(response: Freshness) -> None:
@@ -136,12 +140,12 @@ def print_staleness(response: Freshness) -> None:
         print_message(f"as of {moment(response.as_of)}, not live: {response.note}")
 
 
-def _print(renderable: object) -> None:
+def _print_lines(lines: Iterable[Text]) -> None:
     from rich.console import Console
 
-    console = Console(highlight=False, markup=False)
+    console = Console(highlight=False, markup=False, soft_wrap=True)
     with console.capture() as captured:
-        console.print(renderable)
-    # The library pads lines with spaces.
-    for line in captured.get().splitlines():
-        print(line.rstrip())
+        for line in lines:
+            console.print(line)
+    for text in captured.get().splitlines():
+        print(text.rstrip())
