@@ -1,5 +1,7 @@
 """Gossip as operators see it, with real agents, commands and servers."""
 
+import asyncio
+import json
 import os
 import signal
 import socket
@@ -249,3 +251,13 @@ async def test_a_node_whose_port_is_taken_serves_and_gossips_once_that_is_free(a
     await agents.until("a", ("b", "alive"))
     await agents.until("b", ("a", "alive"))
     assert await warnings() == []
+
+
+async def test_a_command_asks_another_local_node_if_the_first_is_frozen(agents, capsys):
+    await agents.form("a", "b")
+    agents.signal("a", signal.SIGSTOP)
+    try:
+        assert await asyncio.to_thread(main, ["status", "--json"]) == ExitCode.OK
+    finally:
+        agents.signal("a", signal.SIGCONT)
+    assert json.loads(capsys.readouterr().out)["answered_by"] == "b"

@@ -15,6 +15,7 @@ from peerupgrade.api.certificates import own_certificate
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import Running, directory_of_nodes, find_reachable
 from peerupgrade.base.reading.texts import variable
+from peerupgrade.cli.options.any_node import AnyNodeClient, client_of
 from peerupgrade.cli.options.common import flag, option
 from peerupgrade.cli.terminal.remedies import keep_options
 from peerupgrade.cli.terminal.show import print_message
@@ -151,20 +152,24 @@ def choose(target: AskedNode, *, or_store: bool = True) -> ChosenNode:
         return node_at(target.server)
     nodes = find_reachable()
     try:
-        running = _match(nodes, target)
+        matching = _match(nodes, target)
     except (NotFoundError, UnavailableError) as no_node:
         if target.node or not or_store:
             raise
         from peerupgrade.cli.options.store import visit_configured
 
         return _through(visit_configured(target.cluster, no_node))
+    running, token = matching[0], variable("PEERUPGRADE_TOKEN")
     if not target.node and _names_other_store(variable("PEERUPGRADE_STORE"), running):
         print_message(
             f"warning: PEERUPGRADE_STORE is ignored, because node {running.name} of cluster"
             f" {running.cluster} runs here. That node uses another store. To ask the store of the"
             " variable, add --store URL."
         )
-    return ChosenNode(_client(running, variable("PEERUPGRADE_TOKEN")), running.cluster)
+    # Clusters on different stores may have the same name, and a command must not go to another.
+    alike = [node for node in matching if node.store == running.store]
+    client = AnyNodeClient(alike, token) if len(alike) > 1 else client_of(running, token)
+    return ChosenNode(client, running.cluster)
 
 
 def _names_other_store(named: str, running: Running) -> bool:
@@ -190,7 +195,7 @@ def node_at(url: str) -> ChosenNode:
     if not token:
         for running in find_reachable():
             if running.url == url:
-                return ChosenNode(_client(running), running.cluster)
+                return ChosenNode(client_of(running), running.cluster)
     return ChosenNode(Client(url, token, client_certificate=own_certificate()))
 
 
@@ -212,17 +217,8 @@ def _typed_options(target: AskedNode) -> dict[str, str]:
     return {name: value for name, value in options.items() if value}
 
 
-def _client(running: Running, token: str = "") -> Client:
-    return Client(
-        running.url,
-        token or running.token,
-        certificate=running.certificate,
-        client_certificate=own_certificate(),
-    )
-
-
-def _match(running: list[Running], target: AskedNode) -> Running:
-    """Choose any running node that matches the options, since each answers for its cluster."""
+def _match(running: list[Running], target: AskedNode) -> list[Running]:
+    """Return the running nodes that match the options; each answers for the same cluster."""
     if not running:
         raise UnavailableError(
             f"no node of this user runs on this machine: none is in {directory_of_nodes()}",
@@ -246,4 +242,4 @@ def _match(running: list[Running], target: AskedNode) -> Running:
             f"nodes of several clusters run here: {', '.join(clusters)}",
             hint="choose with --cluster",
         )
-    return matching[0]
+    return matching
