@@ -16,6 +16,7 @@ else:
 """
 
 RUNTIME_MUTANTS = [
+    Mutant("mask events", "listeners get secrets", "emitted.detail, emitted.sentence"),
     Mutant("ASGI startup", "the acting version rises during an ASGI startup"),
     Mutant("ASGI error", "the error of a startup is hidden", "self._has_answered"),
     Mutant("aiohttp startup", "the acting version rises during a startup of aiohttp"),
