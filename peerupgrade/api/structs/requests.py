@@ -63,7 +63,7 @@ class GuidePage(Request, frozen=True, kw_only=True):
 # --- the cluster and its acting version -----------------------------------------------------------
 
 
-HISTORY_PAGE_MAX = 1000
+HISTORY_PAGE_MAX = 10_000  # all that the store keeps
 
 
 class HistoryPage(Request, frozen=True, kw_only=True):

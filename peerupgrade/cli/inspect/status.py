@@ -35,6 +35,7 @@ from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
 
 _DEGRADED_MAX = 10
+_OLDER_PAGE_MAX = 1000  # older nodes list no more; routine entries fill at most half of that
 
 
 @command("status", responds="cluster")
@@ -118,7 +119,9 @@ async def history(
     *,
     count: Annotated[
         int,
-        Parameter(help="Maximum number of entries.", validator=Number(gte=1, lte=HISTORY_PAGE_MAX)),
+        Parameter(
+            help="Maximum number of entries; the store keeps up to 10,000.", validator=Number(gte=1)
+        ),
     ] = 20,
     routine: Annotated[bool, flag("Also list how ephemeral nodes come and go.")] = False,
     target: Target = DEFAULT,
@@ -135,13 +138,13 @@ async def history(
         peerupgrade history --count 5
     """
     client = connect(target)
-    response = await client.history(count=count)
+    response = await client.history(count=min(count, HISTORY_PAGE_MAX))
     if target.printed_json(client):
         return
     entries = list(response.entries)
     if not routine and any(entry.routine for entry in entries):
-        # The store keeps so few routine entries that they cannot fill a whole page.
-        response = await client.history(count=HISTORY_PAGE_MAX)
+        if count < _OLDER_PAGE_MAX:
+            response = await client.history(count=_OLDER_PAGE_MAX)
         entries = [entry for entry in response.entries if not entry.routine][:count]
     print_table(
         ("TIME", "REV", "BY", "CHANGE"),

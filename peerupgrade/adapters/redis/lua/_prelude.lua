@@ -13,7 +13,7 @@ local KNOWN = ARGV[4]
 local UNDERSCORE = string.byte('_')
 local NUMBER_GAP = 1000
 local EPOCHS_BEGIN_MS = 1700000000000 -- before the first cluster was created
-local HISTORY_MAX = 10000 -- entries; the limit is exact, because Kvrocks has no approximate one
+local HISTORY_MAX = 10000 -- entries
 local ROUTINE_MAX = 500
 local SERVED_MAX = 16 -- as in core/model/member.py
 
@@ -113,14 +113,20 @@ end
 -- displace only each other, so that they never push out raises and the commands of operators.
 local is_routine = false
 
--- Removes the oldest routine entry. The search goes on where the last one has ended.
-local function drop_routine_entry()
+local function is_routine_entry(entry)
+  return entry[2][#entry[2] - 1] == 'routine'
+end
+
+-- Removes the oldest routine entry, unless that is `newest`. The search goes on where the last one has ended.
+local function drop_routine_entry(newest)
   local from = own._routine_from or '-'
   repeat
     local entries = redis.call('XRANGE', HISTORY, from, '+', 'COUNT', 16)
     for _, entry in ipairs(entries) do
       from = entry[1]
-      if entry[2][#entry[2] - 1] == 'routine' then
+      if from == newest then -- an older release has trimmed the others away without counting them
+        return put({_routine_from = from, _routine_entries = '1'})
+      elseif is_routine_entry(entry) then
         redis.call('XDEL', HISTORY, from)
         return put({_routine_from = from})
       end
@@ -128,14 +134,39 @@ local function drop_routine_entry()
   until #entries <= 1
 end
 
+-- Frees at least a tenth of a full history, all from its older half. The steps of rollouts go first, so that
+-- operators' commands and changes of versions outlast them. Routine entries stay, because they are counted.
+local function thin_out_history()
+  local steps = {
+    ['turn given'] = true, ['turn ended'] = true, preparing = true,
+    ['slot taken'] = true, ['slot returned'] = true, master = true,
+  }
+  local others, wanted = {}, HISTORY_MAX / 10
+  for _, entry in ipairs(redis.call('XRANGE', HISTORY, '-', '+', 'COUNT', HISTORY_MAX / 2)) do
+    if not is_routine_entry(entry) then
+      if steps[entry[2][4]] then
+        wanted = wanted - redis.call('XDEL', HISTORY, entry[1])
+      else
+        others[#others + 1] = entry[1]
+      end
+    end
+  end
+  for at = 1, math.min(wanted, #others) do
+    redis.call('XDEL', HISTORY, others[at])
+  end
+end
+
 -- Adds an entry to the history. `before` is the previous acting version.
 local function add_history(kind, by, inputs, before)
-  redis.call('XADD', HISTORY, 'MAXLEN', HISTORY_MAX, '*',
+  local id = redis.call('XADD', HISTORY, '*',
     'at_ms', text(now_ms), 'kind', kind, 'by', by, 'epoch', record.epoch,
     'revision', record.revision, 'before', before, 'after', record.acting, 'inputs', inputs,
     unpack(is_routine and {'routine', '1'} or {}))
   if is_routine and redis.call('HINCRBY', RECORD, '_routine_entries', 1) > ROUTINE_MAX then
-    drop_routine_entry()
+    drop_routine_entry(id)
+  end
+  if redis.call('XLEN', HISTORY) >= HISTORY_MAX then
+    thin_out_history()
   end
 end
 
