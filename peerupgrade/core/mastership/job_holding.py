@@ -7,7 +7,7 @@ third of its lifetime. Each reply also says whether the job is still offered to 
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from math import inf
 
@@ -89,11 +89,16 @@ class JobHolding:
             lock = replace(lock, extends_s=now + self.ttl_s / 10)
         self.locks = {**self.locks, request.name: lock}
 
-    def maintain(self, now: float, running: Container[str]) -> list[Effect]:
-        """Extend the locks of the jobs that are running or still ending, and release the others."""
+    def maintain(self, now: float, running: Mapping[str, int]) -> list[Effect]:
+        """Extend the locks of the jobs that are running or still ending, and release the others.
+
+        `running` has the epoch of each job. A higher one than that of its lock means that the job
+        has begun again under the master's lock, which alone protects it from then on.
+        """
         effects, kept = list[Effect](), {}
         for name, lock in self.locks.items():
-            if name not in running:  # mutant: R90 ending
+            # mutant: R90 ending, R90 stale
+            if name not in running or running[name] > lock.extension.epoch:
                 effects.append(self._call(now, replace(lock.extension, ttl_ms=0)))
             elif now >= lock.extends_s:
                 effects.append(self._call(now, lock.extension))

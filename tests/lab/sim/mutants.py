@@ -116,6 +116,7 @@ MUTANTS = [
         "reply.view.record.epoch",
     ),
     Mutant("R90 ending", "a job lock is released while its job runs", "True"),
+    Mutant("R90 stale", "a master hands over while its job runs", "name not in running"),
     Mutant("R90 earlier", "a master begins a job whose lock is held", part="elsewhere"),
     Mutant("R90 locked", "a master does not wait for a job lock", "frozenset(self._sent)"),
     Mutant("R90 own", "a master offers the jobs that it runs", part="kept"),

@@ -315,3 +315,8 @@ def test_a_hook_that_a_later_release_has_renamed_runs_once(phase):
     cluster.run(20.0)
     assert str(cluster.world.store.state.record.data) == "2.0"
     assert len(cluster.finished_hooks()) == 1
+
+
+def test_a_job_that_goes_on_under_the_masters_lock_gives_up_its_own():
+    """Its node was frozen, lost the job lock, and became master while the job was ending."""
+    draw_story(child(125000182, "programs"), Coverage()).play()
