@@ -272,7 +272,7 @@ def members_response(
     )
     if report.live or gossip is None or not gossip.sightings:
         return shown
-    return replace(shown, note=f"{report.note}; versions and states are current, by gossip")
+    return replace(shown, note=f"{report.note}; only what is known by gossip is current")
 
 
 def member_list(

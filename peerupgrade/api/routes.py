@@ -188,7 +188,10 @@ class Handlers:
         gossip, traffic = self._view.gossip(), self._view.traffic()
         if gossip is None or traffic is None:
             name = self._view.status().name
-            raise HttpError(404, f"{name} does not gossip", "start it with --gossip HOST:PORT")
+            hint = "start it with --gossip HOST:PORT"
+            if traffic is not None:
+                hint = "its port is taken; see `peerupgrade doctor`"
+            raise HttpError(404, f"{name} does not gossip", hint)
         return responses.topology_response(gossip, traffic)
 
     @_answers(Contract.why)

@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import socket
+import time
 from urllib.parse import urlsplit
 
 import pytest
@@ -246,6 +247,7 @@ async def test_a_node_whose_port_is_taken_serves_and_gossips_once_that_is_free(a
         assert await warnings() == [
             f"b runs without gossip, because another program listens on {address}"
         ]
+        assert "its port is taken" in (await agents.ask("b", "topology"))[2]
         said = (agents.directory / "b.log").read_text()
         assert f"without gossip, and will try again: gossip cannot listen on {address}" in said
     await agents.until("a", ("b", "alive"))
@@ -261,3 +263,24 @@ async def test_a_command_asks_another_local_node_if_the_first_is_frozen(agents, 
     finally:
         agents.signal("a", signal.SIGCONT)
     assert json.loads(capsys.readouterr().out)["answered_by"] == "b"
+
+
+async def test_a_second_outage_is_not_counted_from_the_first(agents, store):
+    async def outage_began_ms():
+        os.kill(store.pid, signal.SIGSTOP)
+        try:
+            _, why, _ = await agents.ask("a", "why")
+        finally:
+            os.kill(store.pid, signal.SIGCONT)
+        return next(
+            one["since_ms"] for one in why["blockers"] if one["code"] == "store_unreachable"
+        )
+
+    async def is_counted_anew():
+        await asyncio.sleep(6.0)  # in which the node checks in, unless the machine is very busy
+        return await outage_began_ms() > between_ms
+
+    await agents.form("a")
+    await outage_began_ms()
+    between_ms = time.time() * 1000
+    await eventually(is_counted_anew)

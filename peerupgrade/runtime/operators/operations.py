@@ -286,6 +286,9 @@ class Operations:
         """
         now_s = self.ports.clock.now_s()
         since_s = None if failure is None else (self._store_failing_since_s or now_s)
+        # If nobody has asked between two outages, only this node's check-ins show the first's end.
+        if since_s and not live and since_s < self.core.membership.checked_in_s:
+            since_s = now_s
         self._store_failing_since_s = since_s
         failing_s = max(now_s - since_s, self.ports.bus.failing_s) if since_s is not None else 0.0
         status = self.status()
