@@ -786,6 +786,14 @@ def test_it_pauses_after_a_failure_unless_the_setting_was_turned_off():
     assert saves(lagging(late(DRAIN, FAILED), catches_up=False)).gave_up
 
 
+def test_after_a_failure_it_follows_a_rollout_unless_it_knows_that_only_by_gossip():
+    for by_gossip in (False, True):
+        made = node(late(INSTALL, FAILED), TURN, acting="2.0", catches_up=True)
+        made.membership.learned_by_gossip = by_gossip
+        work = saves(made)
+        assert (work is not None and work.turn == TURN.id) != by_gossip
+
+
 def test_it_stops_trying_once_the_release_was_installed_by_hand():
     assert saves(lagging(late(DRAIN, FAILED), installed="2.0")).gave_up
 
