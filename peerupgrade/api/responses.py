@@ -272,7 +272,9 @@ def members_response(
     )
     if report.live or gossip is None or not gossip.sightings:
         return shown
-    return replace(shown, note=f"{report.note}; only what is known by gossip is current")
+    return replace(
+        shown, note=f"{report.note}; only some versions and states are current, by gossip"
+    )
 
 
 def member_list(

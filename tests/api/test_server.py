@@ -212,7 +212,7 @@ async def test_a_wrong_body_is_refused_by_the_name_of_its_field(path, body, name
     [
         ("history?count=many", "count"),
         ("history?count=-1", "count"),
-        ("history?count=1001", "count"),
+        ("history?count=10001", "count"),
         ("acting?wait=x", "wait"),
         ("acting?wait=1&timeout_s=nan", "timeout_s"),
         ("acting?wait=1&timeout_s=301", "timeout_s"),
