@@ -320,3 +320,7 @@ def test_a_hook_that_a_later_release_has_renamed_runs_once(phase):
 def test_a_job_that_goes_on_under_the_masters_lock_gives_up_its_own():
     """Its node was frozen, lost the job lock, and became master while the job was ending."""
     draw_story(child(125000182, "programs"), Coverage()).play()
+
+
+def test_a_job_may_wait_for_as_long_as_its_only_node_is_frozen():
+    draw_story(child(126000394, "programs"), Coverage()).play()

@@ -156,7 +156,8 @@ class ProgramStory:
             for name in rng.choices(_STORM, k=4):
                 world.narrate(f"fault: {name}")
                 FAULTS[name](Injection(world, rng))
-                self._excuse(20.0)
+                thawed_s = max(machine.paused_until_s for machine in world.machines.values())
+                self._excuse(max(20.0, thawed_s - world.agenda.now_s))
                 self.run(rng.uniform(0.0, 4.0))
             self.run(20.0)
 
