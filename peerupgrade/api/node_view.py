@@ -68,7 +68,7 @@ class ClusterReport:
 class DataView(Protocol):
     """The part of `NodeView` that reads or deletes documents; `SharedData` implements it."""
 
-    async def preview_way_back(
+    async def preview_back_conversion(
         self, snapshot: Snapshot, version: Version, liveness: Liveness
     ) -> list[PlannedBackConversion]: ...
     async def parked(self, collection: str, key: str) -> tuple[Parked, str] | None: ...

@@ -586,7 +586,7 @@ class Handlers:
         )
         conversions = []
         if request.convert_back and not plan.obstacles:
-            preview = self._view.shared_data.preview_way_back
+            preview = self._view.shared_data.preview_back_conversion
             conversions = await preview(snapshot, command.version, report.liveness)
         return responses.downgrade_response(report, command.version, plan, conversions)
 

@@ -269,7 +269,7 @@ class FakeNode:
     def shared_data(self):
         return self
 
-    async def preview_way_back(self, snapshot, version, liveness):
+    async def preview_back_conversion(self, snapshot, version, liveness):
         return plan_back_conversions(snapshot, version, liveness)
 
     async def parked(self, _collection, _key):

@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
-from peerupgrade.core.model.good_release import given_up
+from peerupgrade.core.model.good_release import rejected_releases
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, StoppedNode
@@ -187,9 +187,9 @@ def end_of(under_way, *members, **changes):
 
 def test_a_release_stays_given_up_until_an_operator_names_it():
     later = end_of(rollout(version=V("2.1"), rollback=True), member("a"), rollout_end=ABORTED)
-    assert given_up(later) == (V("2.0"), V("2.1"))
+    assert rejected_releases(later) == (V("2.0"), V("2.1"))
     named = end_of(rollout(), brought("a"), rollout_end=later.rollout_end)
-    assert given_up(named) == (V("2.1"),)
+    assert rejected_releases(named) == (V("2.1"),)
 
 
 def test_a_downgrade_gives_up_the_release_that_it_has_removed():

@@ -20,7 +20,7 @@ from peerupgrade.core.rollout.downgrade import (
 )
 from peerupgrade.core.rollout.rollback import (
     failing_with_older,
-    given_up_after,
+    rejected_after,
     rollback_target,
     with_last_good,
 )
@@ -318,7 +318,7 @@ def test_a_completed_downgrade_gives_up_the_release_that_it_removed(
     ending, node, changes, releases
 ):
     shown = cluster(node, rollout=ending, **changes)
-    assert [release.text for release in given_up_after(shown, ending)] == releases
+    assert [release.text for release in rejected_after(shown, ending)] == releases
 
 
 def test_a_cluster_that_has_not_formed_has_no_rollout_to_roll_back():

@@ -22,7 +22,7 @@ from peerupgrade.core.data.migrations import (
 )
 from peerupgrade.core.data.progress import format_version, hook_versions
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.hook_names import named_hooks
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member
@@ -145,7 +145,7 @@ def _is_withdrawn(snapshot: FormedSnapshot, note: MigrationNote) -> bool:
     release = note.release or version
     if note.member in snapshot.members:  # it has returned without the migration
         return True
-    if record.acting > release or is_given_up(record, release):
+    if record.acting > release or is_rejected_release(record, release):
         return True
     if format_version(record.scheme, version.text) != version:  # its change was reverted (R60)
         return True

@@ -16,7 +16,7 @@ from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.member import Member, MembershipState, is_healthy
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
@@ -141,7 +141,7 @@ def _doubt(snapshot: FormedSnapshot, release: Version | None) -> str:
     record = snapshot.record
     if release is None or release <= record.acting:
         return ""
-    if is_given_up(record, release):
+    if is_rejected_release(record, release):
         holders = groups.join_members(snapshot, groups.names_where(snapshot, _has, release))
         return f"{release} was given up" + (f", and is on {holders}" if holders else "")
     if failing := groups.names_where(snapshot, fails_with, release):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from peerupgrade.core.explain.older_everywhere import way_back_to
+from peerupgrade.core.explain.older_everywhere import rollback_remedy
 from peerupgrade.core.membership.health import STILL_STARTING
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Crash, Member, MembershipState
@@ -64,7 +64,7 @@ def _too_old(
     if not members:
         return
     record = snapshot.record
-    back = way_back_to(min(one.installed for one in members), snapshot, is_alive)
+    back = rollback_remedy(min(one.installed for one in members), snapshot, is_alive)
     for member in members:
         evidence = (
             f"{member.id} cannot start with release {member.installed}, because the cluster acts"

@@ -26,7 +26,7 @@ from peerupgrade.core.reasons.node_reasons import no_master
 from peerupgrade.core.rollout.offers import Offers
 
 
-def way_back_to(
+def rollback_remedy(
     release: Version, snapshot: FormedSnapshot, is_alive: Callable[[str], bool]
 ) -> Way | None:
     """Return the rollback that lets an older release serve; None if it is refused, or needless."""
@@ -43,14 +43,14 @@ def way_back_to(
     return next((way for way in offered if way.act == Act.ROLLBACK), None)
 
 
-def with_way_back(
+def with_rollback_remedy(
     blockers: list[Blocker], snapshot: FormedSnapshot, liveness: Liveness
 ) -> list[Blocker]:
     """Return the blockers, with a rollback first for the members whose release is too old."""
     standby = groups.by_membership(snapshot).get(MembershipState.STANDBY, frozenset())
     members = map(snapshot.members.__getitem__, standby)
     older = {one.id: one.installed for one in members if is_below_acting(snapshot.record, one)}
-    back = way_back_to(min(older.values()), snapshot, liveness.is_alive) if older else None
+    back = rollback_remedy(min(older.values()), snapshot, liveness.is_alive) if older else None
     if back is None:
         return blockers
 
@@ -75,7 +75,7 @@ def with_rollback_before_start(
     def advised(blocker: Blocker) -> Blocker:
         if blocker.code is not no_master.code or blocker.ways[0].act != Act.START:
             return blocker
-        back = way_back_to(oldest, snapshot, liveness.is_alive)
+        back = rollback_remedy(oldest, snapshot, liveness.is_alive)
         blocker = blocker.noting(f"{oldest} cannot serve, because the cluster acts at {acting}")
         return replace(blocker, ways=(back, *blocker.ways)) if back else blocker
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.data.readers import unreadable_with
-from peerupgrade.core.explain.older_everywhere import way_back_to
+from peerupgrade.core.explain.older_everywhere import rollback_remedy
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.schemes import last_listed
@@ -35,7 +35,7 @@ def refused_release(
             format_message(release, unreadable[0])[1].words,
         )
     if is_formed(snapshot) and (older := refused_as_old(snapshot)):
-        back = way_back_to(older, snapshot, liveness.is_alive)
+        back = rollback_remedy(older, snapshot, liveness.is_alive)
         remedy = in_words((back, fix(remedy))) if back else remedy
         advice = conversion_advice(snapshot, older, f"peerupgrade downgrade start {older}")
         if advice and not back:

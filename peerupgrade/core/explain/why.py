@@ -17,7 +17,10 @@ from peerupgrade.core.explain.caution import failing_members, with_caution
 from peerupgrade.core.explain.late_hosts import with_late_hosts
 from peerupgrade.core.explain.lease_evidence import with_lease_evidence
 from peerupgrade.core.explain.missing_members import with_missing_members, with_signs_of_life
-from peerupgrade.core.explain.older_everywhere import with_rollback_before_start, with_way_back
+from peerupgrade.core.explain.older_everywhere import (
+    with_rollback_before_start,
+    with_rollback_remedy,
+)
 from peerupgrade.core.explain.rollout_blockers import drained_blockers, rollout_blockers
 from peerupgrade.core.explain.unwanted_raise import without_unwanted_raise
 from peerupgrade.core.gossip.view import GossipView
@@ -119,7 +122,7 @@ def offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) ->
     offers = Offers(snapshot)
     if is_formed(snapshot):
         found = with_caution(_with_fitting_release(list(found)), snapshot, liveness)
-        found = with_way_back(list(found), snapshot, liveness)
+        found = with_rollback_remedy(list(found), snapshot, liveness)
     return [replace(one, ways=offers.of(one.ways, one.code) or (wait(),)) for one in found]
 
 

@@ -29,17 +29,17 @@ def is_too_late(record: FormedRecord, rollout: Rollout) -> bool:
     return good_release(record, rollout).satisfies(rollout.version)  # mutant: health risen
 
 
-def way_back(record: FormedRecord, rollout: Rollout, had: Version) -> Version:
+def release_to_restore(record: FormedRecord, rollout: Rollout, had: Version) -> Version:
     """Return what a rollback installs on a node that `had` this release before the rollout.
 
     Machines may need different builds of the good release, so a node keeps its own.
     """
     good = good_release(record, rollout)
-    is_bad = had.satisfies(rollout.version) or is_given_up(record, had)
+    is_bad = had.satisfies(rollout.version) or is_rejected_release(record, had)
     return had if had == good and not is_bad else good  # mutant: R40 good
 
 
-def given_up(record: ClusterRecord) -> tuple[Version, ...]:
+def rejected_releases(record: ClusterRecord) -> tuple[Version, ...]:
     """Return the releases that earlier rollouts have given up, the latest last."""
     last, rollout = record.rollout_end, record.rollout
     if last is None or record.acting is None:
@@ -56,9 +56,9 @@ def given_up(record: ClusterRecord) -> tuple[Version, ...]:
     )
 
 
-def is_given_up(record: ClusterRecord, version: Version) -> bool:
+def is_rejected_release(record: ClusterRecord, version: Version) -> bool:
     """True if an earlier rollout has given this release up."""
-    return any(is_build_of(version, release) for release in given_up(record))
+    return any(is_build_of(version, release) for release in rejected_releases(record))
 
 
 def is_build_of(version: Version, release: Version) -> bool:

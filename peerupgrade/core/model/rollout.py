@@ -154,7 +154,7 @@ class TurnProgress(Struct, frozen=True):
         """True if the node went back without preparing, and the release has not come up (R76)."""
         return self.skipped_prepare and self.is_restoring and self.state is TurnState.DRAINED
 
-    def is_half(self, installed: Version) -> bool:
+    def is_partly_installed(self, installed: Version) -> bool:
         """True if the install step has not succeeded, and the node reports no whole release."""
         is_back = installed.is_same_build(self.version)
         if self.replaces_half and self.step in (TurnStep.LEAVE, TurnStep.INSTALL):

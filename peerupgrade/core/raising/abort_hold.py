@@ -11,7 +11,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import abort_note
@@ -42,12 +42,14 @@ def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
         return record
     # The last report of a member that is away for its turn can be older than its installation.
     expected = min(groups.grouped(snapshot, _expected_release))
-    if not any(release == held or is_given_up(record, release) for release in (target, expected)):
+    if not any(
+        release == held or is_rejected_release(record, release) for release in (target, expected)
+    ):
         if held is None and not last.was_held:
             return record
         ended = without_abort_hold(record) if held else record  # mutant: R46 ends
         return replace(ended, rollout_end=replace(last, was_held=False))
-    is_due = target > record.acting and is_given_up(record, target) and not last.was_held
+    is_due = target > record.acting and is_rejected_release(record, target) and not last.was_held
     if not is_due or (record.hold and record.hold.until_ms) or _was_installed(snapshot, target):
         return record
     hold = record.hold or abort_hold(target, record.master, now_ms)  # mutant: R46 later

@@ -18,7 +18,7 @@ while a raise waits does the master copy them into the record, from which member
 from __future__ import annotations
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.member import STOPPED_MAX, Member, StoppedNode
 from peerupgrade.core.model.snapshot import Snapshot, is_formed
 
@@ -32,7 +32,9 @@ def awaited_nodes(snapshot: Snapshot, now_ms: int) -> tuple[StoppedNode, ...]:
         return ()
     lowest = groups.by_installed(snapshot)[0][0]
     # Only a rollout gives a release up, so this one has been installed in place before.
-    expected = expected_nodes(snapshot, now_ms, is_in_place=is_given_up(snapshot.record, lowest))
+    expected = expected_nodes(
+        snapshot, now_ms, is_in_place=is_rejected_release(snapshot.record, lowest)
+    )
     # mutant: R70
     return tuple(node for node in expected if node.installed < lowest)[-STOPPED_MAX:]
 

@@ -30,7 +30,12 @@ from msgspec.structs import replace
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.messages.requests import SetDowngrade, SetRollout
 from peerupgrade.core.model import levels
-from peerupgrade.core.model.good_release import good_release, is_build_of, is_given_up, is_too_late
+from peerupgrade.core.model.good_release import (
+    good_release,
+    is_build_of,
+    is_rejected_release,
+    is_too_late,
+)
 from peerupgrade.core.model.history import HistoryKind
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
@@ -213,7 +218,7 @@ def _build_before(snapshot: Snapshot, record: ClusterRecord, version: Version) -
     last = (member.turn_progress for member in snapshot.members.values())
     replaced = (progress.before for progress in last if progress is not None)
     builds = (before for before in replaced if before == version)
-    return next((build for build in builds if not is_given_up(record, build)), version)
+    return next((build for build in builds if not is_rejected_release(record, build)), version)
 
 
 def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obstacle]:

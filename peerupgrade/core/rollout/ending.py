@@ -7,7 +7,7 @@ import dataclasses
 from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import good_release, way_back
+from peerupgrade.core.model.good_release import good_release, release_to_restore
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.names import sort_naturally
@@ -38,7 +38,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.preparation import has_prepared, unprepared_names
 from peerupgrade.core.rollout.progress import outcome
-from peerupgrade.core.rollout.rollback import given_up_after
+from peerupgrade.core.rollout.rollback import rejected_after
 from peerupgrade.core.rollout.timing import is_baking
 
 
@@ -82,7 +82,7 @@ def nodes_to_return(snapshot: RolloutSnapshot, now_ms: int) -> list[StoppedNode]
 
     def needs_turn(installed: Version) -> bool:
         if rollout.phase is RolloutPhase.ROLLING_BACK:
-            return not installed.is_same_build(way_back(record, rollout, installed))
+            return not installed.is_same_build(release_to_restore(record, rollout, installed))
         if rollout.phase is not RolloutPhase.RUNNING:
             return False
         if rollout.kind is RolloutKind.DOWNGRADE:
@@ -185,7 +185,7 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
     if end.others_coped is None and earlier is not None:
         end = replace(end, others_coped=earlier.others_coped)
     if not rollout.kind.keeps_versions:
-        end = replace(end, given_up=given_up_after(snapshot, rollout))
+        end = replace(end, given_up=rejected_after(snapshot, rollout))
         if end.has_succeeded and held_release(record) == rollout.version:
             record = without_abort_hold(record)
     hold = _due_hold(snapshot, rollout, now_ms)

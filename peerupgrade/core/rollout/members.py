@@ -12,7 +12,12 @@ from typing import Any, TypeAlias
 from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import good_release, is_given_up, is_too_late, way_back
+from peerupgrade.core.model.good_release import (
+    good_release,
+    is_rejected_release,
+    is_too_late,
+    release_to_restore,
+)
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
 from peerupgrade.core.model.record import FormedRecord, RolloutRecord
@@ -147,7 +152,9 @@ def has_rejected_release(record: RolloutRecord, member: Member) -> bool:
 
     Its program may be broken although it counts as healthy, because checks end with their rollout.
     """
-    return record.rollout.kind is RolloutKind.UPGRADE and is_given_up(record, member.installed)
+    return record.rollout.kind is RolloutKind.UPGRADE and is_rejected_release(
+        record, member.installed
+    )
 
 
 @once_for_each
@@ -241,7 +248,7 @@ def lacks_release(member: Member, version: Version) -> bool:
 def runs_good_release(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     """True if a member has exactly the build that a rollback leads to, and all of it (R40)."""
     is_partial = member.turn_progress is not None and member.turn_progress.partly_installed
-    good = way_back(record, rollout, version_before(rollout, member) or member.installed)
+    good = release_to_restore(record, rollout, version_before(rollout, member) or member.installed)
     return not is_partial and member.installed.is_same_build(good)  # mutant: R40 all
 
 
@@ -310,7 +317,7 @@ def target_version(record: FormedRecord, rollout: Rollout, member: Member) -> Ve
         return member.installed
     if not is_rolling_back(rollout, member):
         return rollout.version
-    return way_back(record, rollout, version_before(rollout, member) or member.installed)
+    return release_to_restore(record, rollout, version_before(rollout, member) or member.installed)
 
 
 def names_in_doubt(snapshot: Snapshot) -> frozenset[str]:

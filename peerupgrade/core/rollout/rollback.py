@@ -9,7 +9,12 @@ from msgspec.structs import replace
 
 from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.good_release import given_up, good_release, is_given_up, is_too_late
+from peerupgrade.core.model.good_release import (
+    good_release,
+    is_rejected_release,
+    is_too_late,
+    rejected_releases,
+)
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
@@ -31,7 +36,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.turns import turn_progress
 
-_GIVEN_UP_MAX = 16  # they are part of the cluster record
+_REJECTED_MAX = 16  # they are part of the cluster record
 
 
 def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
@@ -68,7 +73,7 @@ def last_good_release(snapshot: FormedSnapshot, rollout: Rollout | None = None) 
         for release in candidates
         if record.acting <= release <= newest
         and not (rollout and release.satisfies(rollout.version))
-        and not is_given_up(record, release)
+        and not is_rejected_release(record, release)
     ]
     return max(good, default=record.acting)
 
@@ -197,9 +202,9 @@ def _is_behind(snapshot: FormedSnapshot, rollout: Rollout, member: Member) -> bo
     return is_older and not is_work_of(rollout, member.turn_progress)
 
 
-def given_up_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version, ...]:
+def rejected_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version, ...]:
     """Return the releases that count as given up once this rollout has ended."""
-    releases = list(given_up(snapshot.record))
+    releases = list(rejected_releases(snapshot.record))
     if rollout.kind.can_be_rolled_back and not rollout.phase.goes_forward:
         releases.append(rollout.version)
     if rollout.kind is RolloutKind.DOWNGRADE and rollout.phase.goes_forward:
@@ -211,4 +216,4 @@ def given_up_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version,
         left = record.downgraded_from or reached
         releases += [left] if left and left > record.acting else []
     by_text = {release.text: release for release in releases}
-    return tuple(by_text.values())[-_GIVEN_UP_MAX:]
+    return tuple(by_text.values())[-_REJECTED_MAX:]

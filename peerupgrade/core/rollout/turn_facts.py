@@ -10,7 +10,7 @@ from peerupgrade.core.membership.health import EXITS_MAX, Prober
 from peerupgrade.core.membership.knowledge import Membership
 from peerupgrade.core.membership.reports import may_catch_up
 from peerupgrade.core.messages.effects import TurnStepOrder
-from peerupgrade.core.model.good_release import is_too_late, way_back
+from peerupgrade.core.model.good_release import is_too_late, release_to_restore
 from peerupgrade.core.model.member import HealthState, MembershipState, fails_probes, is_healthy
 from peerupgrade.core.model.record import ClusterRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
@@ -166,7 +166,7 @@ class Facts:
         record, before = self.record, self.progress.before
         if not has_formed(record) or record.rollout is None or record.rollout.last_good is None:
             return before  # as a master of an older release expects
-        return way_back(record, record.rollout, before)
+        return release_to_restore(record, record.rollout, before)
 
     @property
     def must_roll_back(self) -> bool:
@@ -223,7 +223,7 @@ class Facts:
     @property
     def is_partly_installed(self) -> bool:
         """True if the install step has changed the version without succeeding."""
-        return self.progress.is_half(self.installed)  # mutant: R66 skip
+        return self.progress.is_partly_installed(self.installed)  # mutant: R66 skip
 
     @property
     def is_preparing(self) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout import (
     CATCH_UP_TURN,
@@ -104,8 +104,10 @@ def follow_order(facts: Facts) -> TurnProgress:
 
     The node is drained already. Beginning after that step keeps a partial install in sight (R66).
     """
-    is_half = facts.is_partly_installed
-    return replace(begin(facts), step=TurnStep.LEAVE, replaces_half=is_half, may_return=False)
+    is_partly_installed = facts.is_partly_installed
+    return replace(
+        begin(facts), step=TurnStep.LEAVE, replaces_half=is_partly_installed, may_return=False
+    )
 
 
 def end_at_once(facts: Facts) -> TurnProgress:
@@ -271,7 +273,7 @@ def roll_back(facts: Facts) -> TurnProgress:
     assert turn is not None  # without an order, the turn counts as abandoned
     # The probes say little here, since they have failed for as long as the program was stopped.
     has_failed = facts.prober.exits or (facts.has_release_failed and not turn.interrupts)
-    is_half = progress.is_half(facts.installed)
+    is_partly_installed = progress.is_partly_installed(facts.installed)
     back = replace(
         progress,
         version=facts.good_release,
@@ -283,8 +285,9 @@ def roll_back(facts: Facts) -> TurnProgress:
         restores=True,
         undo_began=None,
         stops_first=facts.is_broken,
-        replaces_half=is_half,
-        may_return=facts.has_release and not (has_failed or is_half or progress.is_restoring),
+        replaces_half=is_partly_installed,
+        may_return=facts.has_release
+        and not (has_failed or is_partly_installed or progress.is_restoring),
         gave_up=False,
     )
     return _with_release(facts, back)
@@ -303,7 +306,7 @@ def undo(facts: Facts, version: Version | None = None) -> TurnProgress:
         note="",
         restores=not progress.is_restoring,
         undo_began=turn.interrupts if turn is not None else 0,
-        replaces_half=progress.is_half(facts.installed),
+        replaces_half=progress.is_partly_installed(facts.installed),
         may_return=False,
         gave_up=False,
     )
@@ -313,7 +316,7 @@ def undo(facts: Facts, version: Version | None = None) -> TurnProgress:
 def undo_stopped(facts: Facts) -> TurnProgress:
     """Undo the turn of a node whose program does not run. A rejected release is not reinstalled."""
     record = facts.membership.persisted_state.record
-    if record is not None and is_given_up(record, facts.progress.before):
+    if record is not None and is_rejected_release(record, facts.progress.before):
         return undo(facts, facts.good_release)
     return undo(facts)
 

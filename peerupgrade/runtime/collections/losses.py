@@ -65,7 +65,7 @@ class UpgradeLosses:
         return {path: repr(leaf) for _, path, leaf in _leaves(result)} or {(): repr(result)}
 
 
-def lost_on_way_back(
+def lost_in_back_conversion(
     formats: Formats, newer: StoredDocument, older: StoredDocument, found: set[str]
 ) -> set[str]:
     """Add to the names in `found` the fields of `newer` that upgrading `older` cannot restore."""

@@ -25,7 +25,7 @@ from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.collections.formats import Formats
-from peerupgrade.runtime.collections.losses import UpgradeLosses, lost_on_way_back
+from peerupgrade.runtime.collections.losses import UpgradeLosses, lost_in_back_conversion
 
 _PAGE_DOCUMENTS = 100
 # In this many documents, each field is changed to see whether the older format keeps the change.
@@ -85,7 +85,7 @@ def _try_document(
     if not error and formats.is_newer(document.format, rehearsal.target):
         rehearsal.converted += 1
         older = StoredDocument(rehearsal.target, 0, converted.payload)
-        rehearsal.unkept = lost_on_way_back(formats, document, older, rehearsal.unkept)
+        rehearsal.unkept = lost_in_back_conversion(formats, document, older, rehearsal.unkept)
     elif not error:
         rehearsal.converted += 1
         rehearsal.bytes_before += len(document.payload)

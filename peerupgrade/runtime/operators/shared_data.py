@@ -34,7 +34,7 @@ class SharedData:
     read: Callable[[], Awaitable[Snapshot]]
     submit: Callable[[Resolve], Awaitable[Reply]]
 
-    async def preview_way_back(
+    async def preview_back_conversion(
         self, snapshot: Snapshot, version: Version, liveness: Liveness
     ) -> list[PlannedBackConversion]:
         """Plan the conversion back to `version`, and let members try it on a sample."""

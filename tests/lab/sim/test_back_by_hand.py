@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from peerupgrade.core.messages.inputs import SetAway, Stop
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.ways import Act
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.advice.following import Following
@@ -62,7 +62,7 @@ def test_the_release_that_was_removed_by_hand_is_given_up():
     deploy(cluster, "abc", OLD)
     assert cluster.command(StartDowngrade(cluster.versions[OLD], "ann"))
     cluster.run(10.0)
-    assert is_given_up(cluster.seen.record, cluster.versions[NEW])
+    assert is_rejected_release(cluster.seen.record, cluster.versions[NEW])
 
 
 @pytest.mark.parametrize("prepares", ["", "abc"])

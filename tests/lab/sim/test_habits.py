@@ -172,7 +172,7 @@ def test_a_node_that_is_skipped_between_its_attempts_starts_no_half_release(take
     (name,) = story.ran(PREPARE, OLD)
     story.order(SkipNode(name, OPERATOR, now=now))
     story.wait(400.0)
-    assert name not in story.world.programs.half_installed
+    assert name not in story.world.programs.partly_installed
     assert name in story.serving()
 
 

@@ -22,7 +22,7 @@ from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages import inputs, requests
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.messages.replies import Done, Failed, Reply, Resolved, SnapshotRead
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.migration_notes import Migration
 from peerupgrade.core.model.rules import Rule
@@ -204,7 +204,7 @@ class Operator:
         newest = max(machine.version for machine in world.machines.values())
         if record is not None and record.rollout is not None and not record.rollout.task:
             newest = max(newest, world.versions.index(record.rollout.version))
-        is_rejected = record is not None and is_given_up(record, world.versions[newest])
+        is_rejected = record is not None and is_rejected_release(record, world.versions[newest])
         return not (is_rejected or world.is_bad(newest))
 
     def _release(self, way: Way) -> str:
@@ -217,7 +217,7 @@ class Operator:
             unsupported = world.versions[: world.versions.index(world.lowest_supported(release))]
             if world.acting in unsupported:
                 break  # it would not work in this cluster
-            if not (world.is_bad(release) or (record and is_given_up(record, version))):
+            if not (world.is_bad(release) or (record and is_rejected_release(record, version))):
                 return version.text
         return ""
 

@@ -17,7 +17,7 @@ from peerupgrade.core.messages.requests import (
     Report,
     SaveHook,
 )
-from peerupgrade.core.model.good_release import is_given_up
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.migration_notes import named_migrations
@@ -98,7 +98,7 @@ class MigrationCheck:
         for member in self.registered.values():
             for migration in named_migrations(member.steps):
                 is_due = migration.version == member.installed == record.data
-                if is_due and not is_given_up(record, member.installed):
+                if is_due and not is_rejected_release(record, member.installed):
                     self.coverage.note("S70")
                     if not steps.get(migration.hook.key, migration.hook).finished:
                         require(f"S70: the {migration} that {member.id} has registered is skipped")

@@ -118,7 +118,7 @@ class Hosts(World):
 
     def install_by_hand(self, machine: Machine, version: str) -> None:
         """Replace half a release, too."""
-        self.programs.half_installed.discard(machine.name)
+        self.programs.partly_installed.discard(machine.name)
         self.downloads.add((machine.name, self.config.versions.index(version)))
         self.tried.add((machine.name, self.config.versions.index(version)))
         World.install_by_hand(self, machine, version)
@@ -223,17 +223,17 @@ class Hosts(World):
         machine.version = self.versions.index(progress.version)
         flaw = self.programs.flaw_on(machine)
         if self._lacks(machine, progress):
-            self.programs.half_installed.add(machine.name)
+            self.programs.partly_installed.add(machine.name)
             return False
-        if self._has_broken_install or flaw not in (Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS):
-            self.programs.half_installed.discard(machine.name)
+        if self._has_broken_install or flaw not in (Flaw.PARTLY_INSTALLED, Flaw.INSTALL_FAILS):
+            self.programs.partly_installed.discard(machine.name)
             if flaw is Flaw.RESTARTS_AGENT:
                 self._endings_of(machine, progress)[-1] = Ending.OWN
                 self._reboot(machine)
             return True
         self._has_broken_install = True
-        self.programs.half_installed.add(machine.name)
-        if flaw is Flaw.HALF_INSTALLED:
+        self.programs.partly_installed.add(machine.name)
+        if flaw is Flaw.PARTLY_INSTALLED:
             self._reboot(machine)
         return False
 

@@ -26,7 +26,7 @@ class Flaw(StrEnum):
 
     NONE = "works"
     STARTS_SLOWLY = "starts slowly"
-    HALF_INSTALLED = "is half installed when its machine reboots"
+    PARTLY_INSTALLED = "is half installed when its machine reboots"
     INSTALL_FAILS = "fails once in the middle of its installation"
     EXITS_AT_ONCE = "exits at once"
     EXITS_LATER = "exits later"
@@ -42,7 +42,7 @@ class Flaw(StrEnum):
     @property
     def is_harmless(self) -> bool:
         """True if the release works once it is completely installed and has started."""
-        of_installer = (Flaw.HALF_INSTALLED, Flaw.INSTALL_FAILS, Flaw.RESTARTS_AGENT)
+        of_installer = (Flaw.PARTLY_INSTALLED, Flaw.INSTALL_FAILS, Flaw.RESTARTS_AGENT)
         return self in (Flaw.NONE, Flaw.STARTS_SLOWLY, *of_installer)
 
     @property
@@ -81,7 +81,7 @@ class Programs(ProgramRunner):
         flaws: The flaw of each release that has one.
         hosts: The machines on which the flaws show.
         later_s: How long the release works if it fails only later.
-        half_installed: The machines with an incomplete release on their disk.
+        partly_installed: The machines with an incomplete release on their disk.
         drained: The machines that the load balancer sends no requests.
         has_outage: Whether most requests fail for a reason outside of the programs.
     """
@@ -89,7 +89,7 @@ class Programs(ProgramRunner):
     flaws: dict[int, Flaw] = field(default_factory=dict)
     hosts: Collection[str] = ()
     later_s: float = 0.0
-    half_installed: set[str] = field(default_factory=set)
+    partly_installed: set[str] = field(default_factory=set)
     drained: set[str] = field(default_factory=set)
     has_outage: bool = False
     _first_started_s: dict[int, float] = field(default_factory=dict)
@@ -115,7 +115,7 @@ class Programs(ProgramRunner):
 
     def launch(self, machine: Machine, crashed_s: float = inf) -> None:
         """Start the release on a machine's disk in place of the one that runs."""
-        if machine.name in self.half_installed:
+        if machine.name in self.partly_installed:
             require(f"S63: {machine.name} starts half a release")
         flaw, now_s = self.flaw_on(machine), self.world.agenda.now_s
         process = Process(machine.version, flaw, now_s, machine.life, crashed_s)
@@ -130,7 +130,7 @@ class Programs(ProgramRunner):
         def restart() -> None:
             is_away = machine.node is not None and machine.node.membership.is_in_upgrade
             # In its node's turn, an agent starts no program before the restart step.
-            is_too_early = is_away and machine.name in self.half_installed
+            is_too_early = is_away and machine.name in self.partly_installed
             if self.process_on(machine) is process and not is_too_early:
                 self.launch(machine, process.crashed_s)
 

@@ -132,7 +132,7 @@ class ScenarioRun(Script):
         # An old node that has just rebooted may have failed for that reason, and an installation
         # that was interrupted twice is not repeated again.
         rebooted = scenario.mishap is Mishap.REBOOT
-        is_unclear = rebooted and scenario.flaw in (Flaw.BREAKS_OLD, Flaw.HALF_INSTALLED)
+        is_unclear = rebooted and scenario.flaw in (Flaw.BREAKS_OLD, Flaw.PARTLY_INSTALLED)
         needs_operator = scenario.flaw is Flaw.INSTALL_FAILS or is_unclear
         if (is_unattended or scenario.flaw.is_harmless) and not needs_operator:
             require(f"S49: the rollout needs an operator: {rollout.pause and rollout.pause.reason}")

@@ -90,7 +90,7 @@ class Unattended(Script):
                 self._order(StartDowngrade(self.world.versions[OLD], OPERATOR))
             case Way.GIVE_UP:
                 self._run_until(self._has_stopped)
-                skip = SkipNode(min(self.world.programs.half_installed), OPERATOR)
+                skip = SkipNode(min(self.world.programs.partly_installed), OPERATOR)
                 self._order(self._rng.choice((skip, AbortRollout(OPERATOR))))
 
     def _suffer(self, victim: Machine) -> None:
