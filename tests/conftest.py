@@ -10,6 +10,7 @@ from hypothesis import settings
 from peerupgrade.adapters.embedded.binary import available_servers
 from peerupgrade.agent.program.signals import release_signals
 from peerupgrade.base.wording import secrecy
+from peerupgrade.cli.terminal.remedies import keep_options
 from tests.support.environment import allow_downloads, isolate
 from tests.support.leaks import leaked_since, open_sockets
 from tests.support.programs import program
@@ -86,6 +87,13 @@ def closed_sockets():
 def forgotten_secrets(monkeypatch):
     """Secrets of one test are not masked in the next one."""
     monkeypatch.setattr(secrecy, "_configured", set())
+
+
+@pytest.fixture(autouse=True)
+def forgotten_options():
+    """Remedies in the next test do not get the options of a command that ran in this process."""
+    yield
+    keep_options({})
 
 
 @pytest.fixture(autouse=True)
