@@ -47,6 +47,22 @@ async def waiting(then=stop_me):
         then()
         await node.wait_ended()
 
+def signal_between_tasks():
+    asyncio.get_running_loop().call_soon(signal.raise_signal, 15)
+
+def signal_in_a_task_of_the_node():
+    from peerupgrade.runtime.node import internals_of
+    async def interrupted():
+        signal.raise_signal(15)
+    internals_of(node).connected.driver.spawn(interrupted())
+
+def ended_by(handler, send):
+    signal.signal(15, handler)
+    asyncio.run(waiting(send))
+
+def exits(*_):
+    sys.exit()
+
 async def in_anyio_group():
     import anyio
     async with anyio.create_task_group() as group:
@@ -136,7 +152,9 @@ async def after_end(witness, directory, code, status, settings):
 @pytest.mark.parametrize(
     ("code", "status", "settings", "leaves"),
     [
-        ("signal.signal(15, lambda *_: sys.exit()); asyncio.run(waiting())", 0, {}, True),
+        ("ended_by(exits, signal_between_tasks)", 0, {}, True),
+        ("ended_by(exits, signal_in_a_task_of_the_node)", 0, {}, True),
+        ("ended_by(signal.default_int_handler, signal_in_a_task_of_the_node)", -2, {}, True),
         ("start()", 0, {}, True),
         ("asyncio.run(in_block(OSError()))", 1, {}, True),
         ("asyncio.run(in_anyio_group())", 0, {}, True),

@@ -2,6 +2,9 @@
 
 Such a program still uses its node afterwards, for example to save its position. It may also wait
 for the cancelled tasks, so they must end. Their work is therefore begun again in new tasks.
+
+A signal handler that raises `SystemExit` or `KeyboardInterrupt` ends whichever task happens to run.
+That counts as a cancellation, too. If it counted as a failure, the node could not sign off.
 """
 
 from __future__ import annotations
@@ -14,6 +17,10 @@ from typing import Any, TypeAlias
 _Work: TypeAlias = Coroutine[Any, Any, None]
 
 AGAIN_S = 1.0  # most programs that cancel all tasks have stopped their node by then
+
+
+def _was_interrupted(task: asyncio.Task[None]) -> bool:
+    return task.cancelled() or isinstance(task.exception(), SystemExit | KeyboardInterrupt)
 
 
 class Kept:
@@ -32,7 +39,7 @@ class Kept:
     async def wait(self) -> None:
         """Wait until the work is completed, or is no longer wanted."""
         await asyncio.wait([self._task])
-        while self._task.cancelled() and self._is_wanted and not self._tasks.is_closed:
+        while _was_interrupted(self._task) and self._is_wanted and not self._tasks.is_closed:
             await asyncio.sleep(AGAIN_S)
             await asyncio.wait([self._task])
 
@@ -68,7 +75,7 @@ class Tasks:
 
     def _ended(self, if_cancelled: Callable[[], None] | None, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
-        if task.cancelled():
+        if _was_interrupted(task):
             if if_cancelled is not None and not self.is_closed:
                 if_cancelled()
         elif (error := task.exception()) is not None:
