@@ -170,7 +170,7 @@ class Settings:
         about(
             VERSION,
             "File with all versions for the version_scheme list, one per line, oldest first. Only"
-            " append to it, or drop the oldest ones, as `peerupgrade guide guarantees` says. The"
+            " append to it, or drop the oldest ones, as `peerupgrade guide deploy` says. The"
             " node reads it again on SIGHUP.",
         ),
     ] = ""
@@ -283,7 +283,7 @@ class Settings:
         ),
     ] = _STOP_NOT_GIVEN
     stop_timeout_s: Annotated[
-        Seconds, about(MEMBERSHIP, "Seconds that an orderly stop may take.")
+        Seconds, about(MEMBERSHIP, "Seconds that a graceful stop may take.")
     ] = 10.0
 
     listen: Annotated[

@@ -96,7 +96,7 @@ _NEEDS_REDIS = pytest.mark.skipif(
 )
 MARKS = {
     "load-test": pytest.mark.trial,
-    "guarantees": pytest.mark.trial,
+    "rules": pytest.mark.trial,
     "store": _NEEDS_REDIS,
     "first-deploy": _NEEDS_REDIS,
 }

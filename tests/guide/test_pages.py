@@ -155,11 +155,11 @@ def test_the_page_is_markdown_with_its_marks_removed():
         page("error")
 
 
-def test_the_guarantees_are_those_that_the_simulator_checks():
-    rows = re.findall(r"^\| (S\d+) \|", page("guarantees"), re.MULTILINE)
+def test_the_invariants_are_those_that_the_simulator_checks():
+    rows = re.findall(r"^\| (S\d+) \|", page("rules"), re.MULTILINE)
     assert rows == [name.partition(" ")[0] for name in INVARIANTS]
 
 
 def test_every_rule_says_what_goes_wrong_without_it():
-    rows = re.findall(r"^\| R\d.*", page("guarantees"), re.MULTILINE)
+    rows = re.findall(r"^\| R\d.*", page("rules"), re.MULTILINE)
     assert {len(row.strip("| ").split(" | ")) for row in rows} == {3}

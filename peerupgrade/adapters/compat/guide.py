@@ -19,11 +19,11 @@ SECTIONS: Mapping[str, str] = {
     "notifications": "rollouts#notifications",
     "page": "rollouts#in-your-browser",
     "partitions": "store#partitions",
-    "proofs": "guarantees#test-it-yourself",
-    "raise": "guarantees#how-the-acting-version-rises",
+    "proofs": "rules#test-it-yourself",
+    "raise": "rules#how-the-acting-version-rises",
     "self-upgrade": "deploy#upgrade-peerupgrade-itself",
     "sizing": "store#size-and-cost",
-    "versions": "guarantees#how-versions-are-compared",
+    "versions": "deploy#how-versions-are-compared",
     "words": "glossary#terms",
 }
 
@@ -67,7 +67,17 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
             *("aiohttp", "job-queues", "messages"),
         ),
     },
-    "guarantees": {"": ("words",)},
+    "guarantees": {
+        "": ("words",),
+        "ten-limits": ("what-is-not-promised",),
+        "the-details": (
+            *("when-a-program-stays-down", "a-restarted-store-and-a-dead-member", "a-bad-release"),
+            *("how-the-acting-version-rises", "how-versions-are-compared", "rules"),
+            *("what-must-never-happen", "going-back", "nodes-that-are-cut-off-or-invisible"),
+            *("nodes-that-were-stopped", "a-store-that-loses-writes", "peers-and-master-jobs"),
+            *("clocks-and-keys", "anonymous-stores", "test-it-yourself"),
+        ),
+    },
     "index": {
         "run-a-node": ("learn-it", "tutorials"),
         "operations": ("do-it", "how-to-guides"),

@@ -5,7 +5,7 @@ clock and the identity of the server process. The scripts in `adapters/redis/lua
 Redis, and one contract suite compares replies and states of both.
 
 Nothing is decided here. The store only checks again what a decision was made from, and refuses.
-`peerupgrade guide guarantees` explains the rules (R1, R2, ...).
+`peerupgrade guide rules` explains the rules (R1, R2, ...).
 """
 
 from __future__ import annotations

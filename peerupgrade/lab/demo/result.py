@@ -146,6 +146,6 @@ class DemoReport(Struct):
             f"conversion {records.in_new_format} of {records.count} are in the format of {NEW}",
             f"switch     all nodes operated at {NEW} within {self.switch_s * 1000:,.0f} ms",
             f"decisions  {', '.join(entry.kind for entry in self.history)}",
-            "           what they mean: peerupgrade guide guarantees",
+            "           what they mean: peerupgrade guide rules",
             *problems,
         ]

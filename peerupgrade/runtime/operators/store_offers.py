@@ -14,7 +14,7 @@ from peerupgrade.api.structs.status import Finding
 from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.errors import PeerUpgradeError
 
-_GUIDE = "see what is weaker there: peerupgrade guide guarantees"
+_GUIDE = "see what is weaker there: peerupgrade guide store"
 _IDENTIFIED = Finding("ok", "store", "it says who it is, so each restart and failover is noticed")
 _ANONYMOUS = Finding(
     "warning",

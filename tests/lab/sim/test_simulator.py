@@ -223,7 +223,7 @@ def test_the_same_seed_is_the_same_run_in_every_process():
 
 
 def test_the_guide_counts_the_kinds_of_faults():
-    assert f"{len(FAULTS)} kinds of faults" in " ".join(page("guarantees").split())
+    assert f"{len(FAULTS)} kinds of faults" in " ".join(page("rules").split())
 
 
 @pytest.mark.parametrize("seed", range(10))
