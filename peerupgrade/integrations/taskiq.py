@@ -28,7 +28,6 @@ from taskiq import (
     TaskiqScheduler,
 )
 
-from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.integrations.backlog import (
     KEY,
     VERSION,
@@ -130,7 +129,7 @@ class NodeMiddleware(TaskiqMiddleware):
             try:
                 await backlog.forget_schedules(read_schedules)
             except Exception as error:  # noqa: BLE001 - a source may use any database
-                log.warning("cannot check which schedules were deleted: %s", masked(repr(error)))
+                log.warning("cannot check which schedules were deleted: %r", error)
 
     @property
     def _runs_node(self) -> bool:

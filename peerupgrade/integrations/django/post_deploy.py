@@ -26,7 +26,6 @@ from django.conf import settings
 from django.db import Error as DatabaseError
 from msgspec.structs import replace
 
-from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.contractions import ContractionLimits, Wait
 from peerupgrade.errors import ConfigError, DataError, VersionError
@@ -108,7 +107,7 @@ class PostDeploy:
             async with asyncio.timeout(_CHECK_S):
                 await in_database_thread(check_models, self._alias)
         except (DatabaseError, TimeoutError) as error:  # Django starts without its database, too
-            _log.warning("The database %r was not checked: %s", self._alias, masked(repr(error)))
+            _log.warning("The database %r was not checked: %r", self._alias, error)
 
     async def catch_up(self, limits: ContractionLimits) -> Wait | None:
         """Run the due migrations that no hook will run, once the cluster allows it."""
