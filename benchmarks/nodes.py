@@ -20,7 +20,7 @@ from peerupgrade.core.rollout.commands import StartRollout
 from peerupgrade.lab.loadtest.faults import FaultWorker
 from peerupgrade.lab.loadtest.marks import NOTES, noted
 from peerupgrade.lab.loadtest.worker import run_nodes
-from peerupgrade.runtime.node import Node, internals_of
+from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.program.turn_callbacks import TurnContext
 from peerupgrade.settings import Settings
 
@@ -50,7 +50,7 @@ def _installing(settings: Settings, *, commands: bool, install_s: float) -> Agen
                 await asyncio.sleep(install_s)
             installed = context.version
 
-    internals_of(node).read_installed_with(read)
+    node.read_installed_with(read)
     for step in STEPS if commands else ("install",):
         node.on_turn(step)(run)
     return node

@@ -68,7 +68,6 @@ from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
-from peerupgrade.runtime.node import internals_of
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
 from peerupgrade.runtime.program.version_reader import read_scheme
 from peerupgrade.runtime.resources.connections import (
@@ -268,13 +267,7 @@ class Agent:
         async with AsyncExitStack() as stack:
             if os.getpid() == 1:
                 stack.callback(asyncio.create_task(reap_orphans()).cancel)
-            listener = await self._reopen_port(stack)
-            settings = await self._with_installed()
-            await check_connections(settings, self._handover.held, is_start=True)
-            self._node = self._compose(settings)
-            internals_of(self._node).role.listener = listener
-            for problem in self._missing_programs():
-                log.warning("%s", problem)
+            await self._create_node(stack)
             stack.push_async_callback(self._stop_node)
             await self._node.start()
             signals.catch_signal(signal.SIGHUP, self._hang_up)
@@ -309,6 +302,17 @@ class Agent:
                 await slot_drain.drain(self._service_manager, self._own.step_timeout_s + stop_s)
         log.info("%s: The agent has stopped.", self._node.settings.name)
         return ExitCode.OK
+
+    async def _create_node(self, stack: AsyncExitStack) -> None:
+        """Create the node for the installed release, and warn of commands that cannot be run."""
+        listener = await self._reopen_port(stack)
+        settings = await self._with_installed()
+        await check_connections(settings, self._handover.held, is_start=True)
+        self._node = self._compose(settings)
+        if listener is not None:
+            self._node.listen_with(listener)
+        for problem in self._missing_programs():
+            log.warning("%s", problem)
 
     async def _reopen_port(self, stack: AsyncExitStack) -> Listener | None:
         """Listen again on the free port that the agent which this one replaces had been given.
@@ -381,33 +385,34 @@ class Agent:
         """Create the agent's node, with the steps, probes and other commands as its callbacks."""
         continues = self._program is not None and self._program.is_adopted
         node = AgentNode(settings, continues=continues, read_store=self._reload.read_store)
-        own, internals = self._own, internals_of(node)
+        own = self._own
         if self._program is not None:
             node.on_acting(self._program.set_acting)
             node.supervise(self._program.supervision)
             if own.run_listen:
-                internals.role.takes_over = True
+                node.let_releases_take_over()
                 self._program.must_stop_first = node.stops_program_first
         turn_steps = with_tasks(own, self._turn_steps, state_directory(settings))
         if own.install_command:
             install, is_done = turn_steps["install"]
-            watched = self._install_stop.watching(install, internals.application.turns.endings.note)
+            watched = self._install_stop.watching(install, node.note_install_ending)
             turn_steps["install"] = watched, is_done
         if own.on_acting_command:
             tell = ActingCommand(own.on_acting_command, own.step_timeout_s)
             node.on_acting(tell)
-            # The command may change a database, so an interrupted switch must be repeated.
-            internals.role.has_lasting_switches = True
+            node.remember_switches()
             if "verify" in turn_steps:  # in a new pod, the program waits for what this writes
                 verify, is_done = turn_steps["verify"]
                 turn_steps["verify"] = tell.before(verify, lambda: node.acting), is_done
-        internals.role.receivers, internals.role.catches_up = self._notifying, own.catch_up
-        internals.read_installed_with(self.read_versions)
+        if own.catch_up:
+            node.let_catch_up()
+        node.notify(self._notifying)
+        node.read_installed_with(self.read_versions)
         if own.label_commands:
             node.read_labels_with(partial(read_labels, own))
             prepare, _ = turn_steps.get("prepare", (None, None))
             turn_steps["prepare"] = with_labels(node, prepare), None
-        internals.application.look_up = partial(missing_programs, own, brought_by(turn_steps))
+        node.look_up_with(partial(missing_programs, own, brought_by(turn_steps)))
         if any(own.commands()):
             prepare, _ = turn_steps.pop("prepare", (None, None))
             look_up = partial(missing_programs, own, brought_by(turn_steps))
@@ -415,6 +420,12 @@ class Agent:
         _add_version_commands(node, own, turn_steps)
         for step, (run, is_done) in turn_steps.items():
             node.on_turn(step, is_done=is_done)(run)
+        self._add_probes(node)
+        return node
+
+    def _add_probes(self, node: AgentNode) -> None:
+        """Register the probes of the program's health, and the checks that judge a release."""
+        own = self._own
         restarted = partial(node.program_changed, ProgramState.RESTARTED)
         for check in (*health_checks(own), *restart_checks(own, restarted)):
             node.on_health(check, probing(own))
@@ -423,7 +434,6 @@ class Agent:
         read_running = running_version(own)
         if read_running is not None:
             node.on_health(partial(self._check_running, read_running), probing(own))
-        return node
 
     async def _check_running(self, read_running: Callable[[], Awaitable[str]]) -> None:
         """Raise `ConfigError` unless the program runs the installed version.
@@ -573,12 +583,11 @@ def _add_version_commands(node: AgentNode, own: AgentSettings, turn_steps: TurnS
     prepare step in `turn_steps`, which runs before any node is taken down. That step then fails for
     a release that could not join the cluster.
     """
-    application = internals_of(node).application
     for phase in HookPhase:
         if command := getattr(own, phase.command):
-            application.hooks.register_command(phase, HookCommand(phase, command))
+            node.on_every_raise(phase, HookCommand(phase, command))
     if command := own.lowest_supported_command:
-        application.lowest_supported_by = partial(lowest_supported_by, command)
+        node.ask_lowest_supported_with(partial(lowest_supported_by, command))
         prepare, _ = turn_steps.get("prepare", (None, None))
         turn_steps["prepare"] = with_support_check(command, prepare, node), None
 

@@ -11,6 +11,7 @@ from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.reload import DETAILS, TOKENS
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.output.output_log import OUTPUT_LOG
+from peerupgrade.api.listener import Listener
 from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.effects import Emit
@@ -22,12 +23,18 @@ from peerupgrade.core.messages.inputs import (
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
+from peerupgrade.core.rollout.interruptions import Ending
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.node import Node
 from peerupgrade.runtime.operators.failing_commands import report_failing_commands
+from peerupgrade.runtime.operators.receivers import Notifying
+from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call_step
-from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
+from peerupgrade.runtime.program.hook_callbacks import HookOfCommand
+from peerupgrade.runtime.program.turn_callbacks import ReadInstalled, RunStep, TurnContext
 from peerupgrade.runtime.resources.connections import Connect, open_ports
 from peerupgrade.settings import Settings
 
@@ -72,6 +79,35 @@ class AgentNode(Node):
         """
         self._internals.role.supervision = supervision
 
+    def let_releases_take_over(self) -> None:
+        """Tell the node, before it starts, that a new release starts while the old one serves."""
+        self._internals.role.takes_over = True
+
+    def remember_switches(self) -> None:
+        """Tell the node, before it starts, that each switch of its version has a lasting effect.
+
+        That is so if the agent runs a command at each switch, which may change a database, for
+        example. The node then repeats a failed or interrupted switch until it succeeds, even after
+        a restart of the agent.
+        """
+        self._internals.role.has_lasting_switches = True
+
+    def let_catch_up(self) -> None:
+        """Let the node install the cluster's release by itself if it has missed a rollout."""
+        self._internals.role.catches_up = True
+
+    def note_install_ending(self, ending: Ending) -> None:
+        """Tell the next agent how the running install step ends."""
+        self._internals.application.turns.endings.note(ending)
+
+    def listen_with(self, listener: Listener) -> None:
+        """Let `serve` use sockets that are already open, instead of opening its own."""
+        self._internals.role.listener = listener
+
+    def notify(self, receivers: tuple[Notifying, ...]) -> None:
+        """Set the receivers of notifications, such as a webhook or a command."""
+        self._internals.role.receivers = receivers
+
     def program_changed(self, state: ProgramState, how: str = "") -> None:
         """Report that the program was started, has exited, or was stopped on purpose.
 
@@ -91,6 +127,29 @@ class AgentNode(Node):
         connected.driver.spawn(report)
         if self._read_labels is not None:
             connected.driver.spawn(self._keep_labels_current())
+
+    def read_installed_with(self, read: ReadInstalled) -> None:
+        """Set the function that reads the installed and the lowest supported version."""
+        self._internals.read_installed_with(read)
+
+    def on_every_raise(self, phase: HookPhase, hook: HookOfCommand) -> None:
+        """Register a hook that runs in this phase of every raise."""
+        self._internals.application.hooks.register_command(phase, hook)
+
+    def ask_lowest_supported_with(self, ask: Callable[[str], Awaitable[str]]) -> None:
+        """Set the function that returns the oldest version a given release is compatible with."""
+        self._internals.application.lowest_supported_by = ask
+
+    def known_record(self) -> ClusterRecord | None:
+        """Return the newest cluster record that this node knows, or None if it has none."""
+        return self._internals.membership.record
+
+    def look_up_with(self, look_up: LookUp) -> None:
+        """Set the function that checks whether the configured upgrade commands can be run here.
+
+        `look_up` gets the version to upgrade to, and returns an error for each unusable command.
+        """
+        self._internals.application.look_up = look_up
 
     def read_labels_with(self, read: ReadLabels) -> None:
         """Set the function that runs the configured commands which print the node's labels."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import logging
 
+from peerupgrade.agent.agent_node import AgentNode
 from peerupgrade.agent.probes.health_probes import version_by
 from peerupgrade.core.admission import decide_admission
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.refusals import version_message
 from peerupgrade.errors import ConfigError
-from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.calling import call_step
 from peerupgrade.runtime.program.turn_callbacks import RunStep, TurnContext
 
@@ -28,7 +28,7 @@ async def lowest_supported_by(command: str, version: str) -> str:
     )
 
 
-def with_support_check(command: str, prepare: RunStep | None, node: Node) -> RunStep:
+def with_support_check(command: str, prepare: RunStep | None, node: AgentNode) -> RunStep:
     """Wrap the prepare step of an upgrade, so that it fails for a release that could not join.
 
     A release cannot join if it no longer supports the cluster's acting version, or the oldest
@@ -36,8 +36,7 @@ def with_support_check(command: str, prepare: RunStep | None, node: Node) -> Run
     release. `command` prints the oldest version that a release supports. It runs after `prepare`,
     because it may know the release only once that step has downloaded it.
 
-    `prepare` is None if no such step is configured. `scheme` returns the rules for parsing
-    versions, and `record` returns the cluster's current state.
+    `prepare` is None if no such step is configured.
     """
 
     async def run(context: TurnContext) -> str | None:
@@ -48,7 +47,7 @@ def with_support_check(command: str, prepare: RunStep | None, node: Node) -> Run
         except ConfigError as error:  # it may know only the installed release
             log.warning("it is unknown which versions %s supports: %s", context.version, error)
             return note
-        record = internals_of(node).membership.record
+        record = node.known_record()
         rule = decide_admission(record, version, lowest, is_member=True).rule
         if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):
             message, way = version_message(rule, record, f"a node with {version}", version, lowest)
