@@ -6,7 +6,7 @@ from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Verdict
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import MembershipState, ProcessReport
 from peerupgrade.core.model.rollout import TurnState, TurnStep
-from peerupgrade.core.rollout.order import next_alike, next_members
+from peerupgrade.core.rollout.order import interchangeable_members, next_members
 from peerupgrade.core.rollout.timing import OUTAGE_MS
 from peerupgrade.core.rollout.transitions import rollout_decision
 from tests.core.builders import V, are_down, member
@@ -62,7 +62,7 @@ def test_members_that_are_too_old_to_serve_are_upgraded_a_budget_at_a_time():
 )
 def test_a_dry_run_does_not_take_a_broken_or_last_member_together_with_the_others(how, expected):
     shown = view(member("a"), member("b"), member("c", **how))
-    assert names(next_alike(shown, NOW_MS, ALL_ALIVE)) == expected
+    assert names(interchangeable_members(shown, NOW_MS, ALL_ALIVE)) == expected
 
 
 def test_the_last_member_waits_for_the_turn_of_a_dead_host():

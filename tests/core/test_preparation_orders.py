@@ -6,7 +6,7 @@ from peerupgrade.core.liveness.verdicts import ALL_ALIVE
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.rollout.preparation import (
-    is_all_that_is_left,
+    is_rollback_stuck,
     may_lack_release,
     next_preparations,
     unprepared_names,
@@ -95,7 +95,7 @@ FAILED, RUNNING = (turn(name, id="3.12", version=V("1.0")) for name in "ab")
 def test_a_rollback_is_not_stuck_while_another_member_prepares_or_goes_back(how, is_stuck):
     failed = member("a", "2.0", prepares=True, preparation=prepare_step("1.0"))
     shown = view(failed, member("b", "2.0", prepares=True), rollout=replace(ROLLBACK, **how))
-    assert is_all_that_is_left(shown, [FAILED]) is is_stuck
+    assert is_rollback_stuck(shown, [FAILED]) is is_stuck
 
 
 def test_the_history_says_when_the_last_member_has_prepared():

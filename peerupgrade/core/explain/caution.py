@@ -35,7 +35,11 @@ from peerupgrade.core.reasons.codes import Blocker
 from peerupgrade.core.rollout.budget import rollout_budget
 from peerupgrade.core.rollout.bystanders import failed_bystanders
 from peerupgrade.core.rollout.members import pending_names
-from peerupgrade.core.rollout.rollback import failing_with_older, rollback_target, stop_going_back
+from peerupgrade.core.rollout.rollback import (
+    end_rollback_early,
+    failing_with_older,
+    rollback_target,
+)
 
 _INSTALLS = (Act.INSTALL, Act.ROLL_OUT)
 _GOES_ON = (Act.SKIP, Act.RESUME, Act.CHANGE, Act.END_BAKE, Act.RELEASE)
@@ -80,7 +84,7 @@ def with_caution(
             return doubt_about(format_version(snapshot.record.scheme, way.arguments[0]))
         return doubt_about(ahead) if way.act in _GOES_ON and not way.condition else ""
 
-    for blocker in _with_way_to_stop(blockers, snapshot):
+    for blocker in _with_remedy_to_stop(blockers, snapshot):
         # mutant: R80 last
         ways = [way for way in blocker.ways if not _does_harm(way, snapshot, liveness)]
         if goes_back and liveness.is_alive(blocker.subject):  # the last host may be the cause
@@ -98,14 +102,16 @@ def with_caution(
             yield replace(blocker, ways=tuple(ways) or (wait("wait until another node serves"),))
 
 
-def _with_way_to_stop(blockers: Iterable[Blocker], snapshot: FormedSnapshot) -> Iterable[Blocker]:
+def _with_remedy_to_stop(
+    blockers: Iterable[Blocker], snapshot: FormedSnapshot
+) -> Iterable[Blocker]:
     """Add the way on for the case that the target of a rollback fails, too."""
     if not has_rollout(snapshot) or not groups.names_where(snapshot, _is_troubled):
         return blockers
     failed = failing_with_older(snapshot, rollback_target(snapshot))
     if not failed:  # mutant: R80 older
         return blockers
-    stop = stop_going_back(snapshot).only(If.OLDER_BROKEN)
+    stop = end_rollback_early(snapshot).only(If.OLDER_BROKEN)
     goes_back, has_more = snapshot.record.rollout.takes_all_back, bool(pending_names(snapshot))
 
     def with_choice(blocker: Blocker) -> Blocker:

@@ -20,7 +20,7 @@ from peerupgrade.core.model.service import is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import target_version
-from peerupgrade.core.rollout.order import next_alike
+from peerupgrade.core.rollout.order import interchangeable_members
 from peerupgrade.core.rollout.timing import may_begin_at_ms
 
 _PATIENCE_MS = 86_400_000  # longer than a rollout waits for a program to recover
@@ -40,7 +40,7 @@ def dry_run(snapshot: FormedSnapshot, rollout: Rollout, liveness: Liveness) -> R
     later = replace(rollout, strategy=dataclasses.replace(rollout.strategy, canary=0, stages=""))
     while changed := {
         member.id: back
-        for member in next_alike(view, now_ms, liveness)
+        for member in interchangeable_members(view, now_ms, liveness)
         if (back := _after_turn(view.record, member)) != member
     }:
         view = with_rollout(replace(view, members={**view.members, **changed}, slots={}), later)

@@ -28,7 +28,7 @@ from peerupgrade.core.raising.undisturbed import bake_ms
 from peerupgrade.core.rollout import budget, stages
 from peerupgrade.core.rollout.changes import with_rollout
 from peerupgrade.core.rollout.members import pending_members
-from peerupgrade.core.rollout.order import batch_zone, companions, is_first
+from peerupgrade.core.rollout.order import batch_zone, companions, goes_first
 from peerupgrade.core.rollout.timing import bakes_until_ms, may_begin_at_ms
 
 
@@ -70,7 +70,7 @@ def forecast_rollout(snapshot: FormedSnapshot, rollout: Rollout, turn_ms: int) -
     """Predict a new rollout's batches and their starts, if each turn succeeds in `turn_ms`."""
     view = with_rollout(_all_up(snapshot), rollout)
     record = view.record
-    order = sorted(pending_members(view), key=lambda one: not is_first(snapshot.members[one.id]))
+    order = sorted(pending_members(view), key=lambda one: not goes_first(snapshot.members[one.id]))
     queue, size = _Queue(order, record), budget.rollout_budget(view)
     soak_ms = rollout.strategy.soak_ms if rollout.phase.is_careful else 0
     batches: list[Batch] = []

@@ -70,7 +70,7 @@ from peerupgrade.core.raising.back_conversion import (
 from peerupgrade.core.raising.blockers import highest_installed, settle_blockers, verify_blockers
 from peerupgrade.core.raising.obstacles import Obstacle, fix_instead
 from peerupgrade.core.raising.startups import is_paused_for_startup
-from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
+from peerupgrade.core.reasons.rollout_reasons import in_progress, remedies_to_end
 from peerupgrade.core.refusals import unverified_error
 
 AGAIN_AFTERWARDS = wait("repeat this command once that has ended")
@@ -152,7 +152,7 @@ def _activity_obstacles(
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
-            Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), ways_to_end(record.rollout)
+            Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedies_to_end(record.rollout)
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
     if (is_upgrading or record.is_raising or record.data != record.acting) and not may_give_up:

@@ -64,8 +64,8 @@ def converting_back(blocker: Blocker, record: ClusterRecord) -> Blocker:
     """Return a blocker of a conversion, with what is special about the way back."""
     if record.downgraded_from is None:
         return blocker.noting("a server has lost writes since the records were converted back")
-    give_up = run(Act.ABORT) if record.rollout else run(Act.RELEASE) if record.hold else None
-    ways = (give_up.to(f"return to {record.downgraded_from}"),) if give_up else ()
+    abort = run(Act.ABORT) if record.rollout else run(Act.RELEASE) if record.hold else None
+    ways = (abort.to(f"return to {record.downgraded_from}"),) if abort else ()
     noted = blocker.noting(f"{record.acting} may serve once all records are converted back")
     return replace(noted, ways=(*blocker.ways, *ways))
 
@@ -224,7 +224,7 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
             record.at_ms,
             f"record {key!r} of {name} cannot be converted from format {record.format}:"
             f" {record.error}",
-            _parked_ways(name, key),
+            _parked_remedies(name, key),
         )
         for key, record in records[:_PARKED_SHOWN_MAX]
     ]
@@ -235,7 +235,7 @@ def parked(collection: CollectionProgress) -> list[Blocker]:
     return blockers
 
 
-def _parked_ways(collection: str, key: str) -> Ways:
+def _parked_remedies(collection: str, key: str) -> Ways:
     if not key or "\0" in key:  # no argument can name such a record
         retry = run(Act.RETRY_DATA, shell_arguments(collection))
         return fix("write or delete the record in your program"), retry.to("convert all again")
@@ -257,7 +257,7 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
         way = wait(f"wait: {record.master}, the master, runs it")
         if state.failure:
             way = fix("fix what it reports; the master tries again by itself")
-    ways = (way, *_ways_out(state)) if state.failure or not able else (way,)
+    ways = (way, *_hook_remedies(state)) if state.failure or not able else (way,)
     if state.failure:
         evidence += f" failed: {state.failure}"
     elif state.total:
@@ -273,7 +273,7 @@ def hook_pending(hook: HookProgress, record: ClusterRecord, able: Collection[str
     return Blocker(code, subject, state.started_at_ms, evidence, ways, runs)
 
 
-def _ways_out(hook: HookState) -> Ways:
+def _hook_remedies(hook: HookState) -> Ways:
     """Say how to get past a hook that cannot succeed in the release that has brought it."""
     if hook.phase == HookPhase.BEFORE:
         return ROLL_BACK, DEPLOY_FIX

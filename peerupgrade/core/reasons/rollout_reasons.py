@@ -61,7 +61,7 @@ def _change(*options: object) -> Way:
     return run(Act.CHANGE, *options)
 
 
-def give_up(rollout: Rollout) -> Way:
+def abort_or_roll_back(rollout: Rollout) -> Way:
     """Return the way to give up a rollout."""
     return ROLL_BACK if rollout.kind.can_be_rolled_back else _ABORT.to("give up")
 
@@ -85,7 +85,7 @@ def under_way(rollout: Rollout, left: str, *, has_stopped: bool = False) -> Bloc
         case RolloutPhase.RUNNING | RolloutPhase.PROBATION:
             state = "has stopped" if has_stopped else "is running"
     evidence = f"{rollout.title} {state}; nodes left: {left or 'none'}"
-    ways = tuple(way for way in ways_to_end(rollout) if way != ROLL_BACK)  # a cause offers that
+    ways = tuple(way for way in remedies_to_end(rollout) if way != ROLL_BACK)  # a cause offers that
     return Blocker(under_way.code, "", rollout.started_at_ms, evidence, ways)
 
 
@@ -95,7 +95,7 @@ def in_progress(rollout: Rollout) -> str:
     return f"{'the rollback of ' if goes_back else ''}{rollout.title} is in progress"
 
 
-def ways_to_end(rollout: Rollout) -> Ways:
+def remedies_to_end(rollout: Rollout) -> Ways:
     """Return how a rollout ends, or can be made to end sooner."""
     if rollout.phase is RolloutPhase.ABORTED:
         return wait("wait until those nodes serve again"), run(Act.ABORT, "--now"), ROLL_BACK
@@ -118,7 +118,7 @@ def raise_held(record: ClusterRecord) -> Blocker:
         return rollback(rollout)
     if rollout.phase is RolloutPhase.ABORTED:
         evidence = f"{rollout.title} was aborted; the acting version is held until it has ended"
-        return Blocker(baking.code, "", rollout.started_at_ms, evidence, ways_to_end(rollout))
+        return Blocker(baking.code, "", rollout.started_at_ms, evidence, remedies_to_end(rollout))
     if rollout.pause is not None:
         return paused(rollout.pause)
     if strategy.canary:
@@ -159,7 +159,7 @@ def _all_go_back(rollout: Rollout) -> bool:
 def rollback(rollout: Rollout) -> Blocker:
     """Nodes return to the last good release."""
     if _all_go_back(rollout):
-        ways = ways_to_end(rollout)
+        ways = remedies_to_end(rollout)
         how = "is in progress" if rollout.kind is RolloutKind.DOWNGRADE else "is being rolled back"
         evidence = f"{rollout.title} {how}; the acting version is held until then"
     else:
@@ -192,7 +192,7 @@ def paused(pause: Hold, *, recovered: bool = False) -> Blocker:
 def paused_by_takeover(pause: Hold, member: Member, rollout: Rollout) -> Blocker:
     """Return the blocker for a rollout whose node has undone its failed upgrade by itself (R43)."""
     blocker = paused(pause).noting(f"{member.id} has {member.installed} installed again")
-    ways = (fix("fix what {nodes} reports", member.id).before(_RESUME), give_up(rollout))
+    ways = (fix("fix what {nodes} reports", member.id).before(_RESUME), abort_or_roll_back(rollout))
     return replace(blocker, ways=ways)
 
 
@@ -205,7 +205,7 @@ def paused_by_outage(pause: Hold, member: Member) -> Blocker:
 def paused_by_failures(pause: Hold, rollout: Rollout) -> Blocker:
     """Return the blocker for a rollout that has left out more nodes than it may."""
     see, go_on = look("see the cause with peerupgrade history"), "go on without the failed nodes"
-    return replace(paused(pause), ways=(see, give_up(rollout), _RESUME.to(go_on)))
+    return replace(paused(pause), ways=(see, abort_or_roll_back(rollout), _RESUME.to(go_on)))
 
 
 @reason("Wait.", Trait.IN_PROGRESS)
@@ -546,7 +546,7 @@ def disturbed_after(member: Member, why: str, rollout: Rollout) -> Blocker:
     """Return the blocker for an upgraded member that fails most requests, or keeps crashing."""
     name = member.id
     see = look("see the log of {nodes}", name)
-    ways = (see, give_up(rollout), _RESUME.only(If.TRUSTED), _skip(name))
+    ways = (see, abort_or_roll_back(rollout), _RESUME.only(If.TRUSTED), _skip(name))
     return Blocker(unhealthy_after.code, name, member.health_since_ms, why, ways)
 
 
@@ -614,7 +614,7 @@ def unreachable_after(member: Member, why: str, rollout: Rollout) -> Blocker:
 def _choices(repair: Way, rollout: Rollout) -> Ways:
     """Extend the advice to repair an upgraded member by the commands that end the wait."""
     first = repair.before(_RESUME) if rollout.pause is not None else repair
-    return first, _skip(repair.nodes[0]), give_up(rollout)
+    return first, _skip(repair.nodes[0]), abort_or_roll_back(rollout)
 
 
 def _wait_until(until_ms: int, now_ms: int) -> Way:

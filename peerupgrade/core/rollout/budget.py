@@ -40,7 +40,7 @@ def down_and_budget(
     operator's slot, are not added, because the store counts those itself.
     """
     rollout, budget = snapshot.record.rollout, rollout_budget(snapshot)
-    in_turn = turns_in_the_way(snapshot, member, liveness)
+    in_turn = blocking_turns(snapshot, member, liveness)
     others = _down_without_turn(snapshot, member, liveness) - in_turn
     if not is_rolling_back(rollout, member):
         # A member in maintenance uses the budget, but does not take the place of a canary.
@@ -63,9 +63,7 @@ def _down_without_turn(
     return down
 
 
-def turns_in_the_way(
-    snapshot: RolloutSnapshot, member: Member, liveness: Liveness
-) -> frozenset[str]:
+def blocking_turns(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> frozenset[str]:
     """Return the members whose turns `member` may have to wait for."""
     if _is_repair(snapshot, member, liveness):
         return running_turns(snapshot, liveness)

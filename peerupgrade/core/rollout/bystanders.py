@@ -39,8 +39,8 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.undisturbed import blamed_members, disturbed_members
 from peerupgrade.core.rollout.members import (
     awaiting_repair,
+    awaits_first_rollback_turn,
     has_rejected_release,
-    has_yet_to_go_back,
     is_work_of,
     names_in_doubt,
     names_in_maintenance,
@@ -98,19 +98,19 @@ def note_how_others_coped(
     ]
     if not began_ms or rollout.others_coped is False:  # mutant: R77 once
         return rollout
-    shaken = groups.names_where(snapshot, _was_shaken, min(began_ms))
+    troubled = groups.names_where(snapshot, _had_health_trouble, min(began_ms))
     outdated = groups.names_where(snapshot, _is_outdated, snapshot.record.acting)
     ignored = names_in_turn(snapshot).union(rollout.excused or (), rollout.skipped, outdated)
     if not groups.names_where(snapshot, _is_monitored) - ignored:
         return rollout
-    return replace(rollout, others_coped=shaken <= ignored)  # mutant: R77 coped
+    return replace(rollout, others_coped=troubled <= ignored)  # mutant: R77 coped
 
 
 def _is_outdated(acting: Version, member: Member) -> bool:
     return member.installed < acting
 
 
-def _was_shaken(since_ms: int, member: Member) -> bool:
+def _had_health_trouble(since_ms: int, member: Member) -> bool:
     return _is_monitored(member) and (is_in_doubt(member) or member.health_since_ms > since_ms)
 
 
@@ -206,7 +206,7 @@ def next_repairs(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str
 def _may_go_back(record: RolloutRecord, member: Member) -> bool:
     has_failed = member.preparation is not None and member.preparation.state is TurnState.FAILED
     is_stuck = has_failed and may_lack_release(record, member)  # mutant: R76 loop
-    return has_yet_to_go_back(record, member) and not is_stuck
+    return awaits_first_rollback_turn(record, member) and not is_stuck
 
 
 def _serves_old(record: RolloutRecord, member: Member) -> bool:

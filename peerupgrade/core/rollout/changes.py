@@ -16,7 +16,7 @@ from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Sna
 from peerupgrade.core.model.ways import Refusal, fix
 from peerupgrade.errors import UnknownMemberError
 
-_OF_NEW_VERSION = {"bake_ms", "probation_ms", "on_unhealthy"}
+_UPGRADE_ONLY_OPTIONS = {"bake_ms", "probation_ms", "on_unhealthy"}
 
 
 def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Turn:
@@ -40,7 +40,7 @@ def skip_member(
     return replace_turn(rollout, abandon_turn(turn, now=now, restores=restores))
 
 
-def take_in(rollout: Rollout, node: str) -> Rollout:
+def include_again(rollout: Rollout, node: str) -> Rollout:
     """Return the rollout with a member included again that was skipped or had failed."""
     skipped, failed, rolling_back = (
         tuple(name for name in names if name != node)
@@ -51,8 +51,8 @@ def take_in(rollout: Rollout, node: str) -> Rollout:
 
 def lift_pause_of(rollout: Rollout, node: str) -> Rollout:
     """Return the rollout without its pause if this member's failure has caused the pause."""
-    its = rollout.pause is not None and rollout.pause.by == node
-    return replace(rollout, pause=None) if its else rollout
+    is_cause = rollout.pause is not None and rollout.pause.by == node
+    return replace(rollout, pause=None) if is_cause else rollout
 
 
 def with_rollout(snapshot: FormedSnapshot, rollout: Rollout) -> RolloutSnapshot:
@@ -85,7 +85,7 @@ def check_has_effect(rollout: Rollout, changes: Changes) -> None:
     before the acting version rises, and the reaction to an unhealthy node. The refusal is a
     `RefusedError`.
     """
-    if _OF_NEW_VERSION & set(changes) and not rollout.kind.can_be_rolled_back:
+    if _UPGRADE_ONLY_OPTIONS & set(changes) and not rollout.kind.can_be_rolled_back:
         raise Refusal(
             f"{rollout.title} installs nothing new, so there is nothing to bake or to roll back",
             Rule.NOTHING_TO_ROLL_BACK,

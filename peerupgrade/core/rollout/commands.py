@@ -65,7 +65,11 @@ from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.raising.undisturbed import blamed_members
-from peerupgrade.core.reasons.rollout_reasons import give_up, in_progress, ways_to_end
+from peerupgrade.core.reasons.rollout_reasons import (
+    abort_or_roll_back,
+    in_progress,
+    remedies_to_end,
+)
 from peerupgrade.core.refusals import ephemeral_error, version_message
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.bystanders import excuse, failed_bystanders, overrule_disturbances
@@ -74,11 +78,11 @@ from peerupgrade.core.rollout.changes import (
     changes_of,
     check_has_effect,
     check_member,
+    include_again,
     leave_out,
     lift_pause_of,
     replace_turn,
     skip_member,
-    take_in,
     with_rollout,
 )
 from peerupgrade.core.rollout.downgrade import (
@@ -88,7 +92,7 @@ from peerupgrade.core.rollout.downgrade import (
     start_downgrade,
 )
 from peerupgrade.core.rollout.members import (
-    are_all_left_alone,
+    are_all_ephemeral,
     changed_members,
     failed_after_upgrade,
     is_work_of,
@@ -100,10 +104,10 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.preparation import failed_preparations, retry_preparations
 from peerupgrade.core.rollout.rollback import (
+    end_rollback_early,
     reopened_rollback,
     roll_back_all,
     rollback_target,
-    stop_going_back,
     with_last_good,
 )
 from peerupgrade.core.rollout.stages import begin_next_stage, completed_stage
@@ -268,7 +272,7 @@ def _roll_back_ended(
     """Return the rollback of a rollout that has ended; any other command raises `RefusedError`."""
     last, start = record.rollout_end, run(Act.ROLL_OUT, A_WORKING_RELEASE).to("begin one")
     if last is None or not isinstance(command, AbortRollout) or not command.rollback:
-        ways = (*_undo(snapshot), start)
+        ways = (*_rollback_remedies(snapshot), start)
         if record.converting_back_from is not None and record.hold is not None:
             ways = (run(Act.RELEASE).to("stop converting the records back"),)
         raise Refusal("no rollout is under way", Rule.NO_ROLLOUT, *ways)
@@ -276,17 +280,21 @@ def _roll_back_ended(
     rollback = reopened_rollback(snapshot, command.by, command.reason)
     if rollback is None:
         message = f"the last rollout was a downgrade to {last.version}, which cannot be rolled back"
-        raise Refusal(message, Rule.NOTHING_TO_ROLL_BACK, *_undo(snapshot), ROLL_OUT_FIX)
+        raise Refusal(
+            message, Rule.NOTHING_TO_ROLL_BACK, *_rollback_remedies(snapshot), ROLL_OUT_FIX
+        )
     _check_not_too_late(snapshot, rollback)
     if not pending_members(with_rollout(snapshot, rollback)):
         back = [member.id for member in changed_members(snapshot, rollback)]
         message = f"no node has {last.version} from the last rollout"
         message += f": {join_names(back)} got the last good release back" if back else ""
-        raise Refusal(message, Rule.NOTHING_TO_ROLL_BACK, *_undo(snapshot), SEE_VERSIONS)
+        raise Refusal(
+            message, Rule.NOTHING_TO_ROLL_BACK, *_rollback_remedies(snapshot), SEE_VERSIONS
+        )
     return rollback
 
 
-def _undo(snapshot: FormedSnapshot) -> Ways:
+def _rollback_remedies(snapshot: FormedSnapshot) -> Ways:
     """Return the way back from an unfinished upgrade. It never removes the last good release."""
     good = rollback_target(snapshot)
     if good is None or good < snapshot.record.acting:
@@ -298,9 +306,9 @@ def _check_idle(snapshot: Snapshot) -> None:
     check_obstacles(requested_obstacles(snapshot.record))
     if has_rollout(snapshot):
         rollout = snapshot.record.rollout
-        ends = ways_to_end(rollout)
+        ends = remedies_to_end(rollout)
         if rollout.phase is RolloutPhase.ROLLING_BACK:
-            ends += (stop_going_back(snapshot),)
+            ends += (end_rollback_early(snapshot),)
         ways = (way if way.words else way.before(AGAIN_AFTERWARDS) for way in ends)
         raise Refusal(in_progress(rollout), Rule.ROLLOUT_UNDER_WAY, *ways)
 
@@ -338,18 +346,18 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
             if snapshot.members
             else "the cluster has no members"
         )
-        raise Refusal(message, Rule.NOTHING_TO_DO, SEE_VERSIONS, *_undo(snapshot))
+        raise Refusal(message, Rule.NOTHING_TO_DO, SEE_VERSIONS, *_rollback_remedies(snapshot))
     _check_supported(snapshot, record, version, command.lowest)
     if not pending_members(with_rollout(snapshot, rollout)):
         _check_takes_part(lacking)
         raise Refusal(
             f"every node that lacks {version} is skipped", Rule.NOTHING_TO_DO, _SKIP_FEWER
         )
-    return _only_preparing(snapshot, rollout) if command.prepare_only else rollout
+    return _as_prepare_only(snapshot, rollout) if command.prepare_only else rollout
 
 
 def _check_takes_part(members: Collection[Member]) -> None:
-    if are_all_left_alone(members):
+    if are_all_ephemeral(members):
         raise ephemeral_error([member.id for member in members])
 
 
@@ -366,7 +374,7 @@ def _candidate_hint(newer: Version, version: Version) -> str:
     return f"; a release candidate sorts before its release only as {version}~{suffix.lstrip('-')}"
 
 
-def _only_preparing(snapshot: Snapshot, rollout: Rollout) -> Rollout:
+def _as_prepare_only(snapshot: Snapshot, rollout: Rollout) -> Rollout:
     can_prepare = any(member.prepares for member in filter(takes_part, snapshot.members.values()))
     if not (rollout.phase.goes_forward and can_prepare):
         way = fix("give the nodes a prepare step, for example with the setting prepare_command")
@@ -492,7 +500,7 @@ def _skip(snapshot: Snapshot, rollout: Rollout, command: SkipNode) -> Rollout:
     ends_step = command.now and turn is not None
     if rollout.phase is RolloutPhase.ABORTED and not ends_step:
         raise _already_aborted(rollout)
-    left = skip_member(snapshot, take_in(rollout, node), node, now=command.now)
+    left = skip_member(snapshot, include_again(rollout, node), node, now=command.now)
     if left == rollout:
         now = run(Act.SKIP, "--now", node=node).to("interrupt the running step")
         raise Refusal(f"{node} is skipped already", Rule.SKIPPED, now if turn else _SEE_NODES)
@@ -528,7 +536,7 @@ def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> Refusal:
     left = nodes_left(snapshot) or "none"
     message = f"the rollout to {rollout.version} is being rolled back already; nodes left: {left}"
     stop = run(Act.PAUSE, "--reason", "stop").to("stop it")
-    return Refusal(message, Rule.ROLLING_BACK, *ways_to_end(rollout), stop)
+    return Refusal(message, Rule.ROLLING_BACK, *remedies_to_end(rollout), stop)
 
 
 def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
@@ -539,7 +547,7 @@ def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
         if rollback.last_good is not None and rollback.last_good < record.acting:
             earlier = rollback.last_good
         message = f"{changed[0].id} had {earlier}, but the cluster now acts at {record.acting}"
-        if undo := _undo(snapshot):
+        if undo := _rollback_remedies(snapshot):
             message = f"{rollback.title} is complete, and a newer release has followed"
             raise Refusal(message, Rule.ACTING_RISEN, *undo)
         back = run(Act.ROLLBACK, earlier)
@@ -559,7 +567,7 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
                 f"the upgrade is not complete on {turn_text(turn, snapshot.members[turn.node])}",
                 Rule.TURN_STOPPED,
                 fix("fix the cause").before(run(Act.RETRY, node=turn.node)),
-                give_up(rollout),
+                abort_or_roll_back(rollout),
                 run(Act.SKIP, node=turn.node).only(If.TRUSTED),
             )
     paused_by, bystanders = rollout.pause.by, failed_bystanders(snapshot)
@@ -568,7 +576,9 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
         snapshot = with_rollout(snapshot, rollout)
     for member, why in failed_after_upgrade(snapshot) if rollout.phase.is_careful else ():
         skip = run(Act.SKIP, node=member.id).only(If.TRUSTED)
-        raise Refusal(why, Rule.UNHEALTHY, give_up(rollout), fix("fix {nodes}", member.id), skip)
+        raise Refusal(
+            why, Rule.UNHEALTHY, abort_or_roll_back(rollout), fix("fix {nodes}", member.id), skip
+        )
     if paused_by in bystanders:
         rollout = excuse(rollout, bystanders)  # the operator has chosen to upgrade them
     failed = failed_preparations(snapshot, rollout)
@@ -587,7 +597,7 @@ def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
     is_aborted = rollout.phase is RolloutPhase.ABORTED
     is_left_out = turn is None and node in rollout.failed and not is_aborted
     if is_left_out and node not in pending:  # else it is rolled back
-        return take_in(rollout, node)
+        return include_again(rollout, node)
     if node in pending and (lifted := lift_pause_of(rollout, node)) != rollout:
         return lifted  # it has undone its failed upgrade by itself (R43)
     progress = turn_progress(snapshot.members.get(node), turn) if turn is not None else None

@@ -67,7 +67,7 @@ from peerupgrade.core.raising.downgrade import (
 )
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.obstacles import Obstacle
-from peerupgrade.core.reasons.rollout_reasons import in_progress, ways_to_end
+from peerupgrade.core.reasons.rollout_reasons import in_progress, remedies_to_end
 from peerupgrade.core.refusals import ephemeral_text
 from peerupgrade.core.rollout.changes import (
     changes_of,
@@ -76,19 +76,19 @@ from peerupgrade.core.rollout.changes import (
     replace_turn,
     with_rollout,
 )
-from peerupgrade.core.rollout.members import are_all_left_alone, pending_members, takes_part
+from peerupgrade.core.rollout.members import are_all_ephemeral, pending_members, takes_part
 from peerupgrade.core.rollout.rollback import (
+    end_rollback_early,
     failing_with_older,
     needs_repair,
     reopened_rollback,
     roll_back_all,
     rollback_target,
-    stop_going_back,
 )
 from peerupgrade.core.rollout.turns import turn_progress
 
 SEE_VERSIONS = look("peerupgrade members lists the installed versions")
-_ITS_END = wait("wait until the rollout has ended")
+_WAIT_FOR_END = wait("wait until the rollout has ended")
 
 
 class StartDowngrade(Struct, frozen=True):
@@ -160,7 +160,7 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     if is_too_late(record, back) or not is_build_of(good, command.version):
         return None
     if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
-        return _interrupted(snapshot, rollout) if command.now else None  # mutant: R40 repeated
+        return _with_interrupts(snapshot, rollout) if command.now else None  # mutant: R40 repeated
     changes = changes_of(command.strategy)
     if "budget" in changes:
         changes = {"budget_percent": 0, **changes}
@@ -169,7 +169,7 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     return leave_out(snapshot, replace(back, strategy=strategy), command.skip)
 
 
-def _interrupted(snapshot: Snapshot, rollback: Rollout) -> Rollout | None:
+def _with_interrupts(snapshot: Snapshot, rollback: Rollout) -> Rollout | None:
     """Return a rollback that interrupts the steps left over from its upgrade; None if none runs.
 
     Nothing else changes, because a pause or a skip must outlast a repetition of the command.
@@ -230,18 +230,18 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
     if record.downgrade is None and as_rollback(snapshot, command) is not None:
         return []
     if record.rollout is not None:
-        return [_in_the_way(snapshot, record.rollout, command)]
-    hindrances = requested_obstacles(record)
-    if not hindrances and version < record.acting:
-        hindrances = obstacles(snapshot, version, converts_back=command.converts_back)
+        return [_running_rollout_obstacle(snapshot, record.rollout, command)]
+    found = requested_obstacles(record)
+    if not found and version < record.acting:
+        found = obstacles(snapshot, version, converts_back=command.converts_back)
     try:
         require_level(snapshot, levels.DOWNGRADE_ROLLOUTS, "a rollout of an older version")
     except Refusal as refusal:
-        hindrances.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.ways))
+        found.append(Obstacle(Rule.OLDER_RELEASE, refusal.message, refusal.ways))
     newer = [member for member in snapshot.members.values() if member.installed > version]
     if not newer and version < record.acting:  # only the acting version is left to lower
-        hindrances += _unknown_release(snapshot, version)
-    elif are_all_left_alone(newer):
+        found += _unknown_release(snapshot, version)
+    elif are_all_ephemeral(newer):
         names = [member.id for member in newer]
         way = install(
             version, *names, words="roll back with the platform that runs their containers"
@@ -249,13 +249,13 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         if version < record.acting:
             flags = " --convert-back --wait" if command.converts_back else ""
             way = fix(f"run `peerupgrade downgrade start {version}{flags}`").before(way)
-        hindrances.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
+        found.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"
         if newer:
             evidence = f"every node with a newer version than {version} is skipped"
-        hindrances.append(Obstacle(Rule.NOTHING_TO_DO, evidence, (SEE_VERSIONS,)))
-    return hindrances
+        found.append(Obstacle(Rule.NOTHING_TO_DO, evidence, (SEE_VERSIONS,)))
+    return found
 
 
 def _unknown_release(snapshot: FormedSnapshot, version: Version) -> list[Obstacle]:
@@ -276,7 +276,9 @@ def refused_as_old(snapshot: FormedSnapshot) -> Version | None:
     return version if version is not None and version < snapshot.record.acting else None
 
 
-def _in_the_way(snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngrade) -> Obstacle:
+def _running_rollout_obstacle(
+    snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngrade
+) -> Obstacle:
     """Return the obstacle of a rollout whose rollback is not what the command asks for."""
     version, good = command.version, rollback_target(snapshot)
     evidence, again = in_progress(rollout), run(Act.ROLLBACK, version)
@@ -292,11 +294,11 @@ def _in_the_way(snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngr
         evidence += f", and the last good release is {good}"
         if rollout.phase is not RolloutPhase.ROLLING_BACK:
             back = run(Act.ROLLBACK, good)
-            ways = (back.before(_ITS_END, again) if version < good else back,)
+            ways = (back.before(_WAIT_FOR_END, again) if version < good else back,)
         elif version > good:
-            ways = ways_to_end(rollout)
+            ways = remedies_to_end(rollout)
         elif failing_with_older(snapshot, good):  # that rollback may never end by itself
-            stop = stop_going_back(with_rollout(snapshot, rollout))
+            stop = end_rollback_early(with_rollout(snapshot, rollout))
             ways = (stop.before(AGAIN_AFTERWARDS), *ways)
     return Obstacle(Rule.ROLLOUT_UNDER_WAY, evidence, ways)
 
@@ -304,8 +306,8 @@ def _in_the_way(snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngr
 def after_abort(rollout: Rollout, way: Way) -> Way:
     """Return the way to end a rollout, followed by a command that it stands in the way of."""
     if rollout.phase.goes_forward:
-        return run(Act.ABORT).before(_ITS_END, way)
-    return _ITS_END.before(way)
+        return run(Act.ABORT).before(_WAIT_FOR_END, way)
+    return _WAIT_FOR_END.before(way)
 
 
 def repeated_rollout(

@@ -55,7 +55,7 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
         case RolloutPhase.PREPARING:
             return _after_preparing(snapshot, record, rollout, now_ms)
         case RolloutPhase.RUNNING:
-            if not _has_run(snapshot, rollout, now_ms):
+            if not _is_work_done(snapshot, rollout, now_ms):
                 return None
             return _begin_probation(snapshot, record, rollout) or _end(snapshot, rollout, now_ms)
         case RolloutPhase.PROBATION:
@@ -63,7 +63,7 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
         case RolloutPhase.ROLLING_BACK:
             if pending_names(snapshot) or members_not_back(snapshot):  # mutant: R40 serve
                 return None
-            return _end(snapshot, _with_remains(snapshot, rollout), now_ms)
+            return _end(snapshot, _note_incomplete_rollback(snapshot, rollout), now_ms)
         case RolloutPhase.ABORTED:
             return _end(snapshot, rollout, now_ms)
 
@@ -117,16 +117,16 @@ def _after_preparing(
     return Decision(DecisionKind.PREPARING, replace(record, downgrade=requested), why)
 
 
-def _has_run(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
+def _is_work_done(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> bool:
     """True if a rollout's work is done, and no pause or waiting time delays its end."""
     match rollout.kind:
         case RolloutKind.PREPARATION:
             return rollout.pause is None and not unprepared_names(snapshot)
         case RolloutKind.UPGRADE | RolloutKind.RESTART | RolloutKind.TASK | RolloutKind.DOWNGRADE:
-            return _are_all_well(snapshot, rollout) and not is_baking(snapshot, now_ms)
+            return _are_all_done_and_healthy(snapshot, rollout) and not is_baking(snapshot, now_ms)
 
 
-def _are_all_well(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
+def _are_all_done_and_healthy(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
     """True if every member's turn has begun, without a pause or an unhealthy upgraded member."""
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
@@ -159,14 +159,18 @@ def _after_probation(
     to empty that list.
     """
     if not has_raise_ahead(snapshot):
-        return _end(snapshot, rollout, now_ms) if _are_all_well(snapshot, rollout) else None
+        return (
+            _end(snapshot, rollout, now_ms)
+            if _are_all_done_and_healthy(snapshot, rollout)
+            else None
+        )
     if not rollout.rolling_back or pending_names(snapshot):
         return None
     released, names = replace(rollout, rolling_back=()), for_history(rollout.rolling_back)
     return changed(DecisionKind.ROLLOUT_ADJUSTED, record, released, f"{names}: rollback over")
 
 
-def _with_remains(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
+def _note_incomplete_rollback(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
     """Return a rollback that has done all it can, changed so that it claims no more than that.
 
     It cannot replace ephemeral members, nor undo a raise that the store had lost for a while.

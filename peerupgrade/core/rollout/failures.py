@@ -36,7 +36,7 @@ from peerupgrade.core.rollout.troubles import (
     failed_step,
     failing_programs,
 )
-from peerupgrade.core.rollout.turns import TRY_RELEASE, is_stopped, turn_progress
+from peerupgrade.core.rollout.turns import RELEASE_STEPS, is_stopped, turn_progress
 
 
 def handle_unhealthy(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Decision | None:
@@ -84,7 +84,7 @@ def _roll_back_all(trouble: Trouble) -> Decision:
     snapshot, why = trouble.snapshot, trouble.why
     # A step that waits for the broken release would prolong the outage until its time limit.
     is_outage = trouble.kind is Kind.BYSTANDER
-    now = is_outage and turn_steps(snapshot, trouble.liveness).issubset(TRY_RELEASE)
+    now = is_outage and turn_steps(snapshot, trouble.liveness).issubset(RELEASE_STEPS)
     back = replace(roll_back_all(snapshot, trouble.rollout, now=now), cause=why)
     return _adjusted(trouble, back, why + RollbackScope.ALL)
 
@@ -157,7 +157,7 @@ def _accept(trouble: Trouble) -> Decision:
     return _end_turn(trouble, f"works with {trouble.progress.version} after all")
 
 
-def _make_way(trouble: Trouble) -> Decision:
+def _yield_turn(trouble: Trouble) -> Decision:
     version = trouble.progress.version
     return _end_turn(trouble, f"does not work with {version} yet, so the next node follows")
 
@@ -225,10 +225,10 @@ RESPONSES = (
     Row({Kind.RESTORED}, lambda t: t.has_recovered, _accept,
         "A pause would call an operator to a node that works (R64)."),
     Row({Kind.RESTORED}, lambda t: t.release_fails and (t.blocks_repair or t.is_release_in_turn),
-        _make_way,
+        _yield_turn,
         "The bad release may have broken something that all nodes share. Then no node recovers"
         " before the last one has gone back (R64)."),
-    Row({Kind.RESTORED}, lambda t: t.stays_unhealthy and t.blocks_repair, _make_way,
+    Row({Kind.RESTORED}, lambda t: t.stays_unhealthy and t.blocks_repair, _yield_turn,
         "The same, without waiting for the step's time limit. The node has had its usual time to"
         " start first, because it may be needed for a quorum."),
     Row({Kind.RESTORED}, lambda t: t.stays_unhealthy and t.may_miss_files, _prepare_later,

@@ -45,7 +45,9 @@ def was_install_completed(
             node. Its callback may replace that process unnoticed, which is complete once it has
             done so twice and the release has started both times.
     """
-    if _is_proven(progress, installed, endings) or _is_own(progress, installed, endings):
+    if _is_known_complete(progress, installed, endings) or _ended_own_process(
+        progress, installed, endings
+    ):
         return True
     was_repeated = progress.repeated_attempt == progress.attempt  # mutant: R66
     if not (was_repeated and progress.is_installed(installed)):
@@ -61,27 +63,35 @@ def weigh_answer(
     Releases before 0.2.0 never asked that command about an installation, so it may have been
     written for other steps only. Its answer counts unless the facts contradict it.
     """
-    if _is_proven(progress, installed, endings):
+    if _is_known_complete(progress, installed, endings):
         return True
     if answer is None:
-        return _is_own(progress, installed, endings) or None
+        return _ended_own_process(progress, installed, endings) or None
     # If the version shows only after the restart step, the command alone can end the repetition.
-    return answer and (progress.is_installed(installed) or _recurs(endings[-2:], at_least=2))
+    return answer and (
+        progress.is_installed(installed) or _ended_without_crash(endings[-2:], at_least=2)
+    )
 
 
-def _is_own(progress: TurnProgress, installed: Version, endings: Sequence[Ending]) -> bool:
+def _ended_own_process(
+    progress: TurnProgress, installed: Version, endings: Sequence[Ending]
+) -> bool:
     """True if the step has ended its own process, with the new version in place."""
     is_own = Ending.OWN in endings[-1:]  # mutant: R66 own
     return is_own and progress.is_installed(installed)
 
 
-def _is_proven(progress: TurnProgress, installed: Version, endings: Sequence[Ending]) -> bool:
+def _is_known_complete(
+    progress: TurnProgress, installed: Version, endings: Sequence[Ending]
+) -> bool:
     """True if the step has succeeded, or was repeated only to be stopped again."""
     was_repeated = progress.repeated_attempt == progress.attempt
     return Ending.FINISHED in endings[-1:] or (
-        was_repeated and progress.is_installed(installed) and _recurs(endings[-2:], at_least=1)
+        was_repeated
+        and progress.is_installed(installed)
+        and _ended_without_crash(endings[-2:], at_least=1)
     )
 
 
-def _recurs(endings: Sequence[Ending], *, at_least: int) -> bool:
+def _ended_without_crash(endings: Sequence[Ending], *, at_least: int) -> bool:
     return len(endings) >= at_least and Ending.CRASH not in endings

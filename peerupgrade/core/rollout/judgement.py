@@ -22,7 +22,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.rollout.members import is_work_of
 
-_COMPARED = 3  # nodes without the new version that are measured, too
+_COMPARED_NODES_MAX = 3  # nodes without the new version that are measured, too
 
 
 @dataclass(slots=True)
@@ -69,14 +69,14 @@ class Judgement:
             return self._turn if self._turn == progress.turn else ""  # mutant: R64 checks
         if name in rollout.skipped:
             return ""
-        has_it = membership.config.installed.satisfies(rollout.version)
-        return progress.turn if has_it and is_work_of(rollout, progress) else ""
+        has_release = membership.config.installed.satisfies(rollout.version)
+        return progress.turn if has_release and is_work_of(rollout, progress) else ""
 
     def measure(self) -> list[Effect]:
         """Request a sample of each check here, and on a few other nodes for those that compare."""
         self._call += 1
         compares = any(check.at_most_times is not None for check in self.checks)
-        others = sort_naturally(self.others())[:_COMPARED] if compares else []
+        others = sort_naturally(self.others())[:_COMPARED_NODES_MAX] if compares else []
         return [MeasureChecks(self._call, self.membership.config.id, tuple(others))]
 
     def measured(self, now: float, call: int, samples: Mapping[str, Sample]) -> list[Effect]:

@@ -56,7 +56,7 @@ def takes_part(member: Member) -> bool:
     return not member.ephemeral
 
 
-def are_all_left_alone(members: Collection[Member]) -> bool:
+def are_all_ephemeral(members: Collection[Member]) -> bool:
     """True if there are such members, and no rollout may take any of them down."""
     return bool(members) and not any(map(takes_part, members))
 
@@ -107,7 +107,7 @@ def is_last(member: Member) -> bool:
 @once_for_each
 def pending_members(snapshot: Snapshot) -> Sequence[Member]:
     """List the members of `pending_names` in the rollout's normal order."""
-    places, under_way = _by_place(snapshot), names_in_turn(snapshot)
+    places, under_way = _by_queue_position(snapshot), names_in_turn(snapshot)
     pending: list[Member] = []
     for place in sorted(places):
         pending += groups.by_name(snapshot, places[place] - under_way)
@@ -117,7 +117,7 @@ def pending_members(snapshot: Snapshot) -> Sequence[Member]:
 @once_for_each
 def pending_names(snapshot: Snapshot) -> frozenset[str]:
     """Name the members that still wait for their upgrade or rollback, if there is a rollout."""
-    return frozenset[str]().union(*_by_place(snapshot).values()) - names_in_turn(snapshot)
+    return frozenset[str]().union(*_by_queue_position(snapshot).values()) - names_in_turn(snapshot)
 
 
 @once_for_each
@@ -126,13 +126,13 @@ def unfinished_names(snapshot: Snapshot) -> frozenset[str]:
     return pending_names(snapshot) | names_in_turn(snapshot)
 
 
-def _by_place(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
+def _by_queue_position(snapshot: Snapshot) -> Mapping[tuple[Any, ...], frozenset[str]]:
     if not has_rollout(snapshot):
         return {}
-    return groups.grouped(snapshot, _place, groups.record_without_turns(snapshot))
+    return groups.grouped(snapshot, _queue_position, groups.record_without_turns(snapshot))
 
 
-def _place(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
+def _queue_position(record: RolloutRecord, member: Member) -> tuple[Any, ...] | None:
     """Return a member's sort key in the rollout's queue; None if it is done or skipped."""
     rollout = record.rollout
     rolls_back_alone = member.id in rollout.rolling_back_set
@@ -194,13 +194,13 @@ def awaiting_repair(snapshot: Snapshot) -> frozenset[str]:
 
 
 def _awaits_repair(record: RolloutRecord, member: Member) -> bool:
-    return serves_nobody(member) and has_yet_to_go_back(record, member)
+    return serves_nobody(member) and awaits_first_rollback_turn(record, member)
 
 
-def has_yet_to_go_back(record: RolloutRecord, member: Member) -> bool:
+def awaits_first_rollback_turn(record: RolloutRecord, member: Member) -> bool:
     """True if the member is on the way back, and has not had a turn for that yet."""
     rollout, progress = record.rollout, member.turn_progress
-    was_tried = progress is not None and progress.is_restoring and _is_in(rollout, progress)
+    was_tried = progress is not None and progress.is_restoring and _began_during(rollout, progress)
     return goes_back(rollout, member) and not was_tried
 
 
@@ -219,14 +219,14 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
         return False
     match rollout.kind:
         case RolloutKind.RESTART | RolloutKind.TASK:
-            has_begun = _is_in(rollout, member.turn_progress)
+            has_begun = _began_during(rollout, member.turn_progress)
             return not has_begun or member.id in rollout.task_given_up  # mutant: task given up
         case RolloutKind.DOWNGRADE:
             may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
             is_back = member.installed <= rollout.version
             return may_serve and (not is_back or needs_second_turn(rollout, member))
         case RolloutKind.UPGRADE | RolloutKind.PREPARATION:
-            if _is_in(rollout, member.turn_progress):
+            if _began_during(rollout, member.turn_progress):
                 return not member.installed.satisfies(rollout.version)
             return lacks_release(member, rollout.version)
 
@@ -235,7 +235,7 @@ def needs_second_turn(rollout: Rollout, member: Member) -> bool:
     """True if a member went back without its prepare step, and has not come up since (R76)."""
     progress = member.turn_progress
     # mutant: R76 second
-    return progress is not None and progress.needs_second_turn and _is_in(rollout, progress)
+    return progress is not None and progress.needs_second_turn and _began_during(rollout, progress)
 
 
 def lacks_release(member: Member, version: Version) -> bool:
@@ -263,11 +263,11 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
 def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
     """True if a member's latest upgrade or task, if any, was ordered by this rollout."""
     if progress is None or rollout.kind.keeps_versions:
-        return _is_in(rollout, progress)
+        return _began_during(rollout, progress)
     return version_replaced(rollout, progress) is not None
 
 
-def _is_in(rollout: Rollout, progress: TurnProgress | None) -> bool:
+def _began_during(rollout: Rollout, progress: TurnProgress | None) -> bool:
     return progress is not None and parse_id(progress.turn) > parse_id(rollout.id)
 
 
@@ -290,7 +290,7 @@ def version_before(rollout: Rollout, member: Member) -> Version | None:
 
 def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None:
     """Return the version that a node had before its turn in this rollout; None without a turn."""
-    if not (_is_in(rollout, progress) or _is_inherited(rollout, progress)):
+    if not (_began_during(rollout, progress) or _is_inherited(rollout, progress)):
         return None
     if progress.is_restoring:
         return progress.version

@@ -37,8 +37,8 @@ from peerupgrade.core.rollout.turns import short_note, step_event
 
 _RETRY = Backoff(5.0, 300.0)
 # A restarted store is verified sooner, unless a member is dead. A short outage changes nothing.
-_PATIENCE_S = 10.0
-_TURNS_AROUND = (moves.roll_back, moves.undo, moves.undo_stopped)
+_STORE_WAIT_S = 10.0
+_REVERSING_MOVES = (moves.roll_back, moves.undo, moves.undo_stopped)
 
 
 @dataclass(slots=True)
@@ -132,7 +132,7 @@ class NodeUpgrade:
     def _is_cut_off(self, now: float) -> bool:
         """True if the node has waited for its store long enough, and may go on without (R83)."""
         since_s = self._lacks_store_since_s
-        has_waited = since_s is not None and now >= since_s + _PATIENCE_S  # mutant: R83
+        has_waited = since_s is not None and now >= since_s + _STORE_WAIT_S  # mutant: R83
         return has_waited and self.membership.may_finish_turn_alone
 
     def _follow_table(
@@ -159,9 +159,9 @@ class NodeUpgrade:
         if was_returning and following.step is TurnStep.LEAVE:
             Session(self.membership).stay_away()  # mutant: R40 late
         if row.then in (moves.begin, moves.catch_up, moves.follow_order):
-            return [_beginning(following), *self._save(following)]
-        if row.then in _TURNS_AROUND:
-            return [_turning_around(following), *self._save(following)]
+            return [_turn_event(following), *self._save(following)]
+        if row.then in _REVERSING_MOVES:
+            return [_reversal_event(following), *self._save(following)]
         return self._save(following)
 
     def _act(self, action: Action, facts: Facts) -> list[Effect]:
@@ -217,7 +217,7 @@ class NodeUpgrade:
         return [*probes, *Follower(self.membership).save_turn_progress(progress)]
 
 
-def _beginning(progress: TurnProgress) -> Emit:
+def _turn_event(progress: TurnProgress) -> Emit:
     if progress.kind.keeps_version:
         task = progress.task
         return Emit(EventName.TURN, task, f"Running the task {task!r} on this node.")
@@ -230,6 +230,6 @@ def _beginning(progress: TurnProgress) -> Emit:
     return Emit(EventName.TURN, change, f"{does} {change}.")
 
 
-def _turning_around(progress: TurnProgress) -> Emit:
+def _reversal_event(progress: TurnProgress) -> Emit:
     back = f"back from {progress.before} to {progress.version}"
     return Emit(EventName.TURN, back, f"Rolling this node {back}.")

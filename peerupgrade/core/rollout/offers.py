@@ -45,12 +45,12 @@ from peerupgrade.core.raising.freezes import RemoveFreeze
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.core.rollout.members import are_all_left_alone, names_in_turn
+from peerupgrade.core.rollout.members import are_all_ephemeral, names_in_turn
 from peerupgrade.core.rollout.rollback import failing_with_older, rollback_target
 from peerupgrade.errors import PeerUpgradeError
 
 CommandRequest = SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
-_ASKED_MAX = 10
+_CHECKS_PER_KIND_MAX = 10
 _CHANGES: dict[str, tuple[str, object]] = {
     "--canary": ("canary", 0),
     "--bake": ("bake_ms", 0),
@@ -106,7 +106,7 @@ class Offers:
         offered = []
         for way in ways:
             answers = self._answers[kind, way.act, way.arguments] if way.nodes else []
-            if len(answers) < _ASKED_MAX:
+            if len(answers) < _CHECKS_PER_KIND_MAX:
                 answers.append((found := self._offered(way)) is not None)
             else:
                 found = way if answers[-1] else None
@@ -122,22 +122,26 @@ class Offers:
         if not snapshot.verified:  # members may be excluded once they have had time to report
             is_early = snapshot.is_change_unnoticed or snapshot.now_ms < snapshot.quarantine_ends_ms
             return way if way.act == Act.EXCLUDE and not is_early else None
-        if "--now" in way.arguments and not way.condition and _would_leave_half(snapshot, way):
+        if (
+            "--now" in way.arguments
+            and not way.condition
+            and _would_leave_partial_install(snapshot, way)
+        ):
             return None  # mutant: R80 half
         if not is_formed(snapshot):
             return _accepted(snapshot, way, snapshot.record.scheme)
-        completed = _completed(snapshot, way)
-        if completed and completed.act == Act.ROLLBACK and _has_failed(snapshot, completed):
+        completed = _with_version(snapshot, way)
+        if completed and completed.act == Act.ROLLBACK and _target_fails(snapshot, completed):
             completed = completed.only(If.OLDER_WORKS)  # mutant: R80 target
         return completed and _accepted(snapshot, completed, snapshot.record.scheme)
 
 
-def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
+def _with_version(snapshot: FormedSnapshot, way: Way) -> Way | None:
     """Name the version of a rollback. A cluster of containers gets releases from its platform."""
     goes_back = way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments)
     if not goes_back and (way.act, way.arguments) != (Act.ROLL_OUT, (A_WORKING_RELEASE,)):
         return way
-    record, on_platform = snapshot.record, are_all_left_alone(snapshot.members.values())
+    record, on_platform = snapshot.record, are_all_ephemeral(snapshot.members.values())
     if not goes_back:
         can_begin = snapshot.members and not (record.rollout or record.downgrade)
         return DEPLOY_FIX if on_platform else way if can_begin else None
@@ -148,7 +152,7 @@ def _completed(snapshot: FormedSnapshot, way: Way) -> Way | None:
     return replace(way, arguments=(str(target), *way.arguments))
 
 
-def _has_failed(snapshot: FormedSnapshot, rollback: Way) -> bool:
+def _target_fails(snapshot: FormedSnapshot, rollback: Way) -> bool:
     """True if the release fails at which a rollback would end."""
     release = format_version(snapshot.record.scheme, rollback.arguments[0])
     goes_further = any(way.act == Act.ROLLBACK for way in rollback.then)
@@ -172,7 +176,7 @@ def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
     return way
 
 
-def _would_leave_half(snapshot: Snapshot, way: Way) -> bool:
+def _would_leave_partial_install(snapshot: Snapshot, way: Way) -> bool:
     """True if a way interrupts a node that is replacing half a release, which would then serve."""
     names = way.nodes or names_in_turn(snapshot)
     turns = (snapshot.members[name].turn_progress for name in names if name in snapshot.members)

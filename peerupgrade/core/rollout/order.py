@@ -26,11 +26,11 @@ from peerupgrade.core.model.snapshot import (
     once_for_each,
 )
 from peerupgrade.core.rollout.budget import (
+    blocking_turns,
     down_and_budget,
     has_too_many_failures,
     members_down_in_store,
     slot_budget,
-    turns_in_the_way,
 )
 from peerupgrade.core.rollout.bystanders import failed_bystanders, next_repairs
 from peerupgrade.core.rollout.members import (
@@ -88,7 +88,9 @@ def _next_members(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[M
     return batch
 
 
-def next_alike(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> list[Member]:
+def interchangeable_members(
+    snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
+) -> list[Member]:
     """Return the member that would get a slot now, and all that the rules treat in the same way."""
     record = snapshot.record
     for first in next_members(snapshot, now_ms, liveness)[:1]:
@@ -172,7 +174,7 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
         if member.id not in in_maintenance
         and _is_in_open_zone(snapshot, member, liveness)
         and is_available(record, member, liveness)
-        and _has_way_back(record, member)
+        and _has_target_release(record, member)
         and not _may_yet_recover(snapshot, member, now_ms, liveness)
         # Not before a withdrawn probation has ended (R37).
         and target_version(record, rollout, member) >= floor
@@ -182,14 +184,14 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     if first is None:
         return
     # mutant: turn last
-    if _goes_alone(record, first) and turns_in_the_way(snapshot, first, liveness):
+    if _goes_alone(record, first) and blocking_turns(snapshot, first, liveness):
         return
     if not _would_overtake(snapshot, first, liveness):
         yield first
         yield from up
 
 
-def _has_way_back(record: RolloutRecord, member: Member) -> bool:
+def _has_target_release(record: RolloutRecord, member: Member) -> bool:
     return not may_lack_release(record, member)  # mutant: R76
 
 
@@ -211,7 +213,7 @@ def _is_in_open_zone(snapshot: RolloutSnapshot, member: Member, liveness: Livene
     """True unless the rollout goes zone by zone, and a member of another zone has its turn."""
     if not snapshot.record.rollout.strategy.one_zone:
         return True
-    in_turn = map(snapshot.members.get, turns_in_the_way(snapshot, member, liveness))
+    in_turn = map(snapshot.members.get, blocking_turns(snapshot, member, liveness))
     return all(other is None or other.zone == member.zone for other in in_turn)
 
 
@@ -245,7 +247,7 @@ def _most_urgent_first(
         return _by_rank(snapshot, awaiting_repair(snapshot), *ranks, pending_names(snapshot))
     if not upgrades_allowed:
         return _by_rank(snapshot, rollout.rolling_back_set)
-    broken = groups.names_where(snapshot, is_first)
+    broken = groups.names_where(snapshot, goes_first)
     repairs = awaiting_repair(snapshot) - groups.names_where(snapshot, is_last)
     return _by_rank(snapshot, repairs, rollout.rolling_back_set | broken, pending_names(snapshot))
 
@@ -260,7 +262,7 @@ def _by_rank(snapshot: Snapshot, *ranks: frozenset[str]) -> Iterator[Member]:
         left -= names
 
 
-def is_first(member: Member) -> bool:
+def goes_first(member: Member) -> bool:
     """True if a member goes first because its program fails anyway, unless it is labelled last."""
     return (is_broken(member) or fails_requests(member)) and not is_last(member)
 

@@ -91,7 +91,7 @@ def may_lack_release(record: RolloutRecord, member: Member) -> bool:
     return not (has_had or is_worth_trying or has_prepared(rollout, member, good))
 
 
-def is_all_that_is_left(snapshot: RolloutSnapshot, failed: Collection[Turn]) -> bool:
+def is_rollback_stuck(snapshot: RolloutSnapshot, failed: Collection[Turn]) -> bool:
     """True if a rollback can do nothing more, because of the orders to prepare that have failed."""
     record = snapshot.record
     if record.rollout.turns or len(failed) < len(record.rollout.preparing):

@@ -64,7 +64,7 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
         key=lambda member: turn_order(member, record.master, rollout.strategy),
     )
     waiting = pending_names(snapshot)
-    rows = tuple(_part(record, rollout, member, waiting) for member in members)
+    rows = tuple(_member_progress(record, rollout, member, waiting) for member in members)
     done = sum(row.state == "done" for row in rows)
     remaining_s = _remaining_s(snapshot, rollout, len(waiting))
     return RolloutView(rollout, rows, done, remaining_s)
@@ -108,7 +108,7 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
     return states + Counter(done=len(rollout_names(snapshot)) - states.total())
 
 
-def _part(
+def _member_progress(
     record: FormedRecord, rollout: Rollout, member: Member, waiting: Collection[str]
 ) -> MemberProgress:
     turn, progress = rollout.turn_of(member.id), member.turn_progress

@@ -127,7 +127,7 @@ def failing_with_older(snapshot: Snapshot, release: Version | None) -> frozenset
     return groups.names_where(snapshot, fails_after_return_to, release)
 
 
-def stop_going_back(snapshot: RolloutSnapshot) -> Way:
+def end_rollback_early(snapshot: RolloutSnapshot) -> Way:
     """Return the way to end a downgrade or a rollback early.
 
     A rollback cannot be aborted, but it ends once its nodes are skipped. The waiting nodes come
@@ -171,7 +171,7 @@ def roll_back_all(snapshot: FormedSnapshot, rollout: Rollout, *, now: bool = Fal
     """
     rollout = with_last_good(snapshot, rollout)
     turns = tuple(
-        _turned_back(snapshot, rollout, turn, now=now) if _upgrades(rollout, turn) else turn
+        _as_rollback_turn(snapshot, rollout, turn, now=now) if _upgrades(rollout, turn) else turn
         for turn in rollout.turns
     )
     skipped = filter(None, map(snapshot.members.get, rollout.skipped))
@@ -181,7 +181,7 @@ def roll_back_all(snapshot: FormedSnapshot, rollout: Rollout, *, now: bool = Fal
     return replace(left, rollback=True, aborted=False)  # mutant: command back
 
 
-def _turned_back(snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, *, now: bool) -> Turn:
+def _as_rollback_turn(snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, *, now: bool) -> Turn:
     """Return an order to upgrade as one to roll back."""
     progress = turn_progress(snapshot.members.get(turn.node), turn)
     good = good_release(snapshot.record, rollout)

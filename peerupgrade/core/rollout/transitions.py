@@ -50,7 +50,7 @@ from peerupgrade.core.rollout.members import (
 from peerupgrade.core.rollout.order import next_members
 from peerupgrade.core.rollout.preparation import (
     failed_preparations,
-    is_all_that_is_left,
+    is_rollback_stuck,
     next_preparations,
 )
 from peerupgrade.core.rollout.rollback import with_last_good
@@ -169,7 +169,7 @@ def _prepare(
     failed = failed_preparations(snapshot, rollout)
     # A pause would keep the other members from going back.
     # mutant: R76 others
-    may_pause = rollout.phase.goes_forward or is_all_that_is_left(snapshot, failed)
+    may_pause = rollout.phase.goes_forward or is_rollback_stuck(snapshot, failed)
     for turn in failed if may_pause else ():
         step = handle_failed_step(snapshot, turn, now_ms, liveness) if turn in preparing else None
         if step is not None:
@@ -200,9 +200,9 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
     ]
     if not over:
         return None
-    rollout = note_how_others_coped(snapshot, _note_given_up(snapshot, over, gone), over)
+    rollout = note_how_others_coped(snapshot, _note_unfinished_tasks(snapshot, over, gone), over)
     names = {turn.node for turn in over}
-    completed = (one for one in over if one.node in members and not _is_cut_short(snapshot, one))
+    completed = (one for one in over if one.node in members and not _was_abandoned(snapshot, one))
     done = [turn for turn in completed if turn.attempt == 1]
     ended = replace(
         rollout,
@@ -215,13 +215,13 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
     return changed(DecisionKind.TURN_ENDED, record, ended, texts)
 
 
-def _is_cut_short(snapshot: RolloutSnapshot, turn: Turn) -> bool:
+def _was_abandoned(snapshot: RolloutSnapshot, turn: Turn) -> bool:
     """True if the master or the node itself has given a turn up."""
     progress = turn_progress(snapshot.members.get(turn.node), turn)
     return turn.abandoned or (progress is not None and progress.gave_up)  # mutant: R83 task
 
 
-def _note_given_up(
+def _note_unfinished_tasks(
     snapshot: RolloutSnapshot, over: Collection[Turn], gone: Collection[str]
 ) -> Rollout:
     """Return the rollout with a note of the members on which a task ends without being completed.
@@ -237,7 +237,7 @@ def _note_given_up(
             left_out = ()  # a member that has left can return only by starting again
         case RolloutKind.UPGRADE | RolloutKind.PREPARATION | RolloutKind.DOWNGRADE:
             return rollout  # the installed version shows whether a member is done
-    abandoned = (turn.node for turn in over if _is_cut_short(snapshot, turn))
+    abandoned = (turn.node for turn in over if _was_abandoned(snapshot, turn))
     return replace(
         rollout,
         skipped=tuple(sort_naturally({*rollout.skipped, *left_out})),

@@ -51,7 +51,7 @@ from peerupgrade.core.rollout.timing import (
     returns_until_ms,
     settles_at_ms,
 )
-from peerupgrade.core.rollout.turns import TRY_RELEASE, is_stopped, turn_progress, turn_text
+from peerupgrade.core.rollout.turns import RELEASE_STEPS, is_stopped, turn_progress, turn_text
 
 
 class Kind(Enum):
@@ -114,7 +114,7 @@ class Trouble:
     @property
     def release_fails(self) -> bool:
         """True if the release that the turn has installed does not come up."""
-        return self.has_failed and self.progress.step in TRY_RELEASE  # mutant: turn start
+        return self.has_failed and self.progress.step in RELEASE_STEPS  # mutant: turn start
 
     @property
     def is_tolerated(self) -> bool:
@@ -131,8 +131,8 @@ class Trouble:
     def has_recovered(self) -> bool:
         """True if the program has become healthy after its return had failed."""
         member = self.member
-        is_in_order = not (is_unconfirmed(self.snapshot.record, member) or is_in_doubt(member))
-        is_well = is_in_order and self.liveness.is_alive(member.id)
+        is_serving = not (is_unconfirmed(self.snapshot.record, member) or is_in_doubt(member))
+        is_well = is_serving and self.liveness.is_alive(member.id)
         return self.has_failed and self._is_returning and is_well  # mutant: R64 well
 
     @property
@@ -143,7 +143,7 @@ class Trouble:
         return self._is_returning and is_unhealthy(member) and is_overdue
 
     @property
-    def waits_in_vain(self) -> bool:
+    def is_past_slow_start(self) -> bool:
         """True if a slow start no longer explains why the program is unhealthy.
 
         The usual time is long over, and the release also fails on a member that is not starting.
@@ -203,7 +203,7 @@ def failing_programs(
     """Yield the members whose programs need a response now, the most telling failure first."""
     rollout = snapshot.record.rollout
     if rollout.phase.goes_forward:
-        for member in _gone_back_alone(snapshot):
+        for member in _rolled_back_without_order(snapshot):
             why = f"{rollout.version} has failed on {member.id} while it had no store"
             yield Trouble(Kind.UPGRADED, snapshot, now_ms, liveness, member, why)
         for kind, find in ((Kind.UPGRADED, _failed_upgraded), (Kind.BYSTANDER, _failed_bystander)):
@@ -211,12 +211,12 @@ def failing_programs(
                 yield Trouble(kind, snapshot, now_ms, liveness, *found)
     restored = list(_restored(snapshot, now_ms, liveness))
     yield from restored
-    overdue = {trouble.member.id for trouble in restored if trouble.waits_in_vain}
+    overdue = {trouble.member.id for trouble in restored if trouble.is_past_slow_start}
     if last := _last_that_worked(snapshot, now_ms, liveness, overdue):
         yield Trouble(Kind.OUTAGE, snapshot, now_ms, liveness, last)
 
 
-def _gone_back_alone(snapshot: RolloutSnapshot) -> Iterator[Member]:
+def _rolled_back_without_order(snapshot: RolloutSnapshot) -> Iterator[Member]:
     """Yield the members that have rolled back without an order, as they do without a store (R83).
 
     That is the only trace of the failure. Without it, they would get the same release again.

@@ -20,7 +20,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.catching_up import catch_up_release
 from peerupgrade.core.rollout.node_preparation import NodePreparation
-from peerupgrade.core.rollout.turns import TRY_RELEASE, drain_waits
+from peerupgrade.core.rollout.turns import RELEASE_STEPS, drain_waits
 
 _BEFORE_TAKEOVER = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART)
 _FRESH_S = 4.0  # so that each check-in of a waiting node reads the cluster again
@@ -111,7 +111,7 @@ class Facts:
         return self.turn is not None and self.own_turn is None
 
     @property
-    def is_hearsay(self) -> bool:
+    def is_from_gossip(self) -> bool:
         """True if the node knows its order only from another node."""
         return self.membership.learned_by_gossip  # mutant: R57
 
@@ -262,7 +262,7 @@ class Facts:
         return self.is_cut_off and not self.has_left and self.membership.operating is None
 
     @property
-    def is_repair(self) -> bool:
+    def has_no_working_release(self) -> bool:
         """True if the node has no whole, working release that it could return with."""
         progress = self.progress
         is_second_attempt = self.has_release and not progress.kind.keeps_version
@@ -277,7 +277,7 @@ class Facts:
     def has_release_failed(self) -> bool:
         """True if the release that the turn has installed does not come up."""
         progress = self.progress
-        return progress.state is TurnState.FAILED and progress.step in TRY_RELEASE
+        return progress.state is TurnState.FAILED and progress.step in RELEASE_STEPS
 
     @property
     def would_be_rolled_back(self) -> bool:

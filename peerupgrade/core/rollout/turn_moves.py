@@ -20,7 +20,7 @@ from peerupgrade.core.rollout.turn_facts import Facts
 from peerupgrade.core.rollout.turns import short_note
 
 _STEPS = tuple(TurnStep)
-_GETS_WORK = (TurnStep.DRAIN, TurnStep.UNDRAIN)
+_STEPS_IN_SERVICE = (TurnStep.DRAIN, TurnStep.UNDRAIN)
 
 
 # --- beginning and end ----------------------------------------------------------------------------
@@ -43,14 +43,14 @@ def begin(facts: Facts) -> TurnProgress:
     )
     if facts.has_passed_turn and not progress.partly_installed:
         return replace(progress, before=turn.version)  # else it would look like a rollback
-    if first := _first_turn(last, turn):
+    if first := _failed_first_turn(last, turn):
         again = replace(progress, before=first.before, may_return=first.may_return)
         return _preparing(facts, again)
     may_return = turn.restores and not (facts.preparation.is_down or progress.partly_installed)
     return _with_release(facts, replace(progress, may_return=may_return))
 
 
-def _first_turn(last: TurnProgress | None, turn: Turn) -> TurnProgress | None:
+def _failed_first_turn(last: TurnProgress | None, turn: Turn) -> TurnProgress | None:
     """Return the last turn if its release, which `turn` is for, has not come up unprepared."""
     return last if last and last.needs_second_turn and last.version == turn.version else None
 
@@ -60,8 +60,10 @@ def is_needless(facts: Facts) -> bool:
     assert facts.turn is not None
     progress = begin(facts)
     # mutant: R40 same
-    has_it = progress.is_installed(facts.installed) and not progress.partly_installed
-    has_work = not has_it or progress.kind.keeps_version or _first_turn(facts.last, facts.turn)
+    has_release = progress.is_installed(facts.installed) and not progress.partly_installed
+    has_work = (
+        not has_release or progress.kind.keeps_version or _failed_first_turn(facts.last, facts.turn)
+    )
     return facts.turn.abandoned or not has_work
 
 
@@ -195,12 +197,12 @@ def return_early(facts: Facts) -> TurnProgress:
     return replace(progress, step=TurnStep.RETURN, state=TurnState.RUNNING, note=note)
 
 
-def give_up(facts: Facts) -> TurnProgress:
+def abandon(facts: Facts) -> TurnProgress:
     """Abandon the turn without an order, so that the node returns with a whole release."""
     return replace(facts.progress, gave_up=True)  # mutant: R83 early
 
 
-def give_up_unknown(facts: Facts) -> TurnProgress:
+def abandon_unknown(facts: Facts) -> TurnProgress:
     """Do the same after a step whose result is unknown."""
     return replace(ask_operator(facts), gave_up=True)
 
@@ -278,7 +280,7 @@ def roll_back(facts: Facts) -> TurnProgress:
         progress,
         version=facts.good_release,
         before=facts.installed,
-        step=TurnStep.DRAIN if progress.step in _GETS_WORK else TurnStep.LEAVE,
+        step=TurnStep.DRAIN if progress.step in _STEPS_IN_SERVICE else TurnStep.LEAVE,
         state=TurnState.RUNNING,
         attempt=progress.attempt + 1,
         note="",

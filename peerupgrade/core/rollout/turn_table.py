@@ -79,7 +79,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
         # --- between turns ---
         Row(_OVER, lambda f: f.has_new_turn and moves.is_needless(f), moves.end_at_once,
             "There is nothing to install, so the node need not stop serving."),
-        Row(_OVER, lambda f: f.has_new_turn and (f.is_hearsay or not f.may_begin), Action.WAIT,
+        Row(_OVER, lambda f: f.has_new_turn and (f.is_from_gossip or not f.may_begin), Action.WAIT,
             "A node that is cut off from the store would stop its program, and get no further"
             " (R57). And only a turn on its disk can be restored in a store that loses it (R17)."),
         Row(_OVER, lambda f: f.has_new_turn, moves.begin,
@@ -95,7 +95,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             "The program has recovered, so it gets work again without an operator."),
 
         # --- turning around ---
-        Row(_IN_TURN, lambda f: f.must_roll_back and f.is_hearsay, Action.WAIT,
+        Row(_IN_TURN, lambda f: f.must_roll_back and f.is_from_gossip, Action.WAIT,
             "Only the store's word can take a node down (R57)."),
         Row(_IN_TURN, lambda f: f.must_roll_back, moves.roll_back,
             "A rollback leaves no node with another release than the last good one (R40)."),
@@ -114,7 +114,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             "This process has tried that repair already."),
         Row(_NOT_INSTALLING, lambda f: f.is_abandoned and f.is_partly_installed, moves.start_over,
             "Without an order, nobody can retry that repair, so each start of the node does."),
-        Row({Phase.STOPPED}, lambda f: f.has_lost_program and not f.is_hearsay, moves.undo_stopped,
+        Row({Phase.STOPPED}, lambda f: f.has_lost_program and not f.is_from_gossip, moves.undo_stopped,
             "The old release has ended, and the new one has failed to start (R43).",
             {Course.UPGRADE}),
 
@@ -138,7 +138,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             "The operator has done it."),
 
         # --- a failure while catching up, for which nobody orders a retry (R84) ---
-        Row({Phase.STOPPED}, lambda f: f.has_new_turn and not f.is_hearsay,
+        Row({Phase.STOPPED}, lambda f: f.has_new_turn and not f.is_from_gossip,
             moves.follow_order,
             "The release of the rollout may work where the last good one does not.",
             {Course.CATCH_UP}),
@@ -146,7 +146,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             moves.end_drained,
             "The node has the release. It gets work by itself once its program is healthy.",
             {Course.CATCH_UP}),
-        Row({Phase.STOPPED}, lambda f: not f.may_go_on_catching_up, moves.give_up,
+        Row({Phase.STOPPED}, lambda f: not f.may_go_on_catching_up, moves.abandon,
             "An operator has taken over.",
             {Course.CATCH_UP}),
         Row({Phase.STOPPED}, lambda f: not f.is_wait_over and f.installed <= f.progress.version,
@@ -179,15 +179,15 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             moves.roll_back,
             "No master can order the rollback that the operator has asked for.",
             {Course.UPGRADE}),
-        Row({Phase.LEAVING}, lambda f: f.is_stranded and f.is_repair and not f.is_abandoned,
+        Row({Phase.LEAVING}, lambda f: f.is_stranded and f.has_no_working_release and not f.is_abandoned,
             moves.next_step,
             "The node has nothing to return with. Its open turn keeps the version from rising."),
         Row({Phase.LEAVING}, lambda f: f.is_stranded and f.is_abandoned, moves.return_early,
             "The node has no more reason to tell the store that it is away."),
-        Row({Phase.LEAVING}, lambda f: f.is_stranded, moves.give_up,
+        Row({Phase.LEAVING}, lambda f: f.is_stranded, moves.abandon,
             "Nothing may be installed before the store knows that the node is away (R26)."),
         Row({Phase.DRAINING}, lambda f: f.is_cut_off and not (f.running or f.is_abandoned),
-            moves.give_up,
+            moves.abandon,
             "The node could not leave after its drain step."),
         Row({Phase.RETURNING, Phase.DRAINED}, lambda f: f.is_cut_off and f.awaits_admission,
             Action.SERVE_UNCONFIRMED,
@@ -265,7 +265,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             "The master decides what follows a failure."),
     ),
     StepOutcome.UNKNOWN: (
-        Row(_IN_TURN, lambda f: f.is_cut_off and not f.is_in_task, moves.give_up_unknown,
+        Row(_IN_TURN, lambda f: f.is_cut_off and not f.is_in_task, moves.abandon_unknown,
             "No operator could decide without the store (R83). But a task that is half done may"
             " have left the host unfit to serve."),
         Row(_IN_TURN, _always, moves.ask_operator,

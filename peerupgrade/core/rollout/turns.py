@@ -14,7 +14,7 @@ from peerupgrade.core.model.versions import Version
 
 # In these steps the installed release runs, so their failure is the release's. Others may be the
 # host's.
-TRY_RELEASE = (TurnStep.RESTART, TurnStep.VERIFY, TurnStep.RETURN)
+RELEASE_STEPS = (TurnStep.RESTART, TurnStep.VERIFY, TurnStep.RETURN)
 _STOPPED = (TurnState.FAILED, TurnState.UNKNOWN)
 _ENDS_PROCESS = (TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)
 _NOTE_CHARS_MAX = 500
