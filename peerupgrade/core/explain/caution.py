@@ -1,6 +1,6 @@
 """Keeps advice from spreading a bad release, or taking down the last host that serves (R80).
 
-Theory of operation: a blocker knows only its own member, so its ways on can be right for that
+Theory of operation: a blocker knows only its own member, so its remedies can be right for that
 member and wrong for the cluster. "Install the newest release" is harmful while that release crashes
 elsewhere. All advice therefore passes through here, where the whole cluster is known.
 """
@@ -72,7 +72,7 @@ def _is_too_new(release: Version, oldest: Version, member: Member) -> bool:
 def with_caution(
     blockers: Iterable[Blocker], snapshot: FormedSnapshot, liveness: Liveness
 ) -> Iterator[Blocker]:
-    """Yield the blockers without the ways that would do harm, and with a way back instead."""
+    """Yield the blockers without the remedies that would do harm, and with a rollback instead."""
     ahead = _release_ahead(snapshot)
     rollout = snapshot.record.rollout
     is_spreading = rollout is not None and rollout.phase.goes_forward and snapshot.verified
@@ -105,7 +105,7 @@ def with_caution(
 def _with_remedy_to_stop(
     blockers: Iterable[Blocker], snapshot: FormedSnapshot
 ) -> Iterable[Blocker]:
-    """Add the way on for the case that the target of a rollback fails, too."""
+    """Add the remedy for the case that the target of a rollback fails, too."""
     if not has_rollout(snapshot) or not groups.names_where(snapshot, _is_troubled):
         return blockers
     failed = failing_with_older(snapshot, rollback_target(snapshot))
@@ -174,7 +174,7 @@ def _does_harm(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
 
 
 def _takes_last(way: Way, snapshot: FormedSnapshot, liveness: Liveness) -> bool:
-    """True if a way would stop the only member that serves, while the cluster has others."""
+    """True if a remedy would stop the only member that serves, while the cluster has others."""
     if way.act == Act.CHANGE and way.arguments[0] == "--budget":
         return int(way.arguments[1]) >= len(snapshot.members)
     is_about_one = way.act in (Act.INSTALL, Act.SKIP) and len(way.nodes) == 1

@@ -228,7 +228,7 @@ def for_visitor(own: list[Blocker], snapshot: Snapshot) -> list[Blocker]:
 
 
 def _suspended_text(status: NodeStatus, store_answers: bool) -> tuple[str, Way]:
-    """Return why the node does not operate, and the way on."""
+    """Return why the node does not operate, and the remedy."""
     name, rule, record = status.name, status.rule, status.record
     if status.switching is not None:
         return (

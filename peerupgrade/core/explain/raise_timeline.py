@@ -71,7 +71,7 @@ class RaiseWatch:
                 self._acknowledged_s, self._confirmed_s = {}, {}
                 self._persisted_s, self._switched_s = {}, {}
             return None
-        if floor is None or record.acting != floor.floor:  # it was given up
+        if floor is None or record.acting != floor.floor:  # the raise was withdrawn
             self._floor = None
             return None
         self._raised_s = self._raised_s or now_s

@@ -1,6 +1,6 @@
 """Words one blocker for all the nodes that have it.
 
-A blocker brings the plural of its evidence, and its ways on as values. The texts of an older node,
+A blocker brings the plural of its evidence, and its remedies as values. The texts of an older node,
 which sends neither, are shown as they came, and the other names follow them.
 """
 

@@ -118,7 +118,7 @@ def find_blockers(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIV
 
 
 def offered(found: Iterable[Blocker], snapshot: Snapshot, liveness: Liveness) -> list[Blocker]:
-    """Return the blockers with only the ways on that do no harm, and would be accepted."""
+    """Return the blockers with only the remedies that do no harm, and would be accepted."""
     offers = Offers(snapshot)
     if is_formed(snapshot):
         found = with_caution(_with_fitting_release(list(found)), snapshot, liveness)

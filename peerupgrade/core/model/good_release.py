@@ -1,10 +1,10 @@
-"""The last good release of a cluster, and the releases that it has given up (R40).
+"""The last good release of a cluster, and the releases that it has rejected (R40).
 
 Theory of operation: a rollback has one target, whatever each member had before, and it ends when
 every member runs that release. A rollout notes the target when it begins, because by the time it is
 needed, no member may have it any longer. `core/rollout/rollback.py` chooses it.
 
-A release is given up when its rollout is aborted or rolled back, or a downgrade has removed it. The
+A release is rejected when its rollout is aborted or rolled back, or a downgrade has removed it. The
 cluster never installs or recommends such a release, and does not rise to it by itself. That ends
 when an operator starts a rollout of it again, or lets the acting version reach it.
 """
@@ -40,7 +40,7 @@ def release_to_restore(record: FormedRecord, rollout: Rollout, had: Version) -> 
 
 
 def rejected_releases(record: ClusterRecord) -> tuple[Version, ...]:
-    """Return the releases that earlier rollouts have given up, the latest last."""
+    """Return the releases that earlier rollouts have rejected, the latest last."""
     last, rollout = record.rollout_end, record.rollout
     if last is None or record.acting is None:
         return ()
@@ -57,7 +57,7 @@ def rejected_releases(record: ClusterRecord) -> tuple[Version, ...]:
 
 
 def is_rejected_release(record: ClusterRecord, version: Version) -> bool:
-    """True if an earlier rollout has given this release up."""
+    """True if an earlier rollout has rejected this release."""
     return any(is_build_of(version, release) for release in rejected_releases(record))
 
 

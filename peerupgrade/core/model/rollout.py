@@ -77,13 +77,13 @@ class TurnProgress(Struct, frozen=True):
         verify_failure: Why the verify step has failed, until it has succeeded for some release.
         has_had: Whether the node of a prepare step has run `version` before, so that it does not
             need that step to go back (R76).
-        replaces_half: Whether the node goes back from an installation that has stopped halfway, so
-            that `before` must not serve (R66).
+        replaces_half: Whether the node is replacing a partial install, so that `before` must not
+            serve (R66).
         skipped_prepare: Whether the node installs a release that it has had without preparing it,
             and that release has yet to come up (R76).
         may_return: Whether `before` had not failed on this node when it began to go back, so that
             it is worth restoring if the older release fails and nobody serves (R82).
-        gave_up: Whether the node has given the turn up by itself, for lack of a store (R83).
+        gave_up: Whether the node has abandoned the turn by itself, for lack of a store (R83).
     """
 
     turn: str
@@ -155,7 +155,7 @@ class TurnProgress(Struct, frozen=True):
         return self.skipped_prepare and self.is_restoring and self.state is TurnState.DRAINED
 
     def is_partly_installed(self, installed: Version) -> bool:
-        """True if the install step has not succeeded, and the node reports no whole release."""
+        """True if the install step has not succeeded, and no complete release is installed."""
         is_back = installed.is_same_build(self.version)
         if self.replaces_half and self.step in (TurnStep.LEAVE, TurnStep.INSTALL):
             return not is_back
@@ -164,7 +164,7 @@ class TurnProgress(Struct, frozen=True):
         return has_begun and not is_whole
 
     def is_abandoned(self, turn: Turn | None) -> bool:
-        """True if this turn was given up, so the node should serve without finishing it."""
+        """True if this turn was abandoned, so the node should serve without finishing it."""
         if self.gave_up:
             return True
         if self.catches_up:  # an order takes over, unless the installation has begun
@@ -199,7 +199,7 @@ class Turn(Struct, frozen=True, omit_defaults=True, gc=False):
             again.
         abandoned: Whether the member returns to service without the upgrade.
         restores: Whether the member goes back to an earlier release. If `abandoned` is set as well,
-            `version` is the release that was given up, and the member installs the last good one.
+            `version` is the rejected release, and the member installs the last good one.
         interrupts: How often an operator has asked to end the running step.
         task: The task, such as `restart`, that runs instead of an installation; otherwise "".
     """
@@ -419,7 +419,7 @@ class EndedRollout(Struct, frozen=True):
     Attributes:
         all_left_out: Whether every member that it was to change was skipped, or has failed.
         last_good: The last good release before this rollout.
-        given_up: The releases that this rollout or earlier ones have given up; see `good_release`.
+        given_up: The releases that this rollout or earlier ones have rejected; see `good_release`.
         was_held: Whether a hold has kept the cluster from rising to such a release. If that hold is
             gone, an operator has ended it, and the master sets no other.
         others_coped: As in `Rollout`. If this rollout has shown nothing, it is that of the last.
@@ -457,7 +457,7 @@ class EndedRollout(Struct, frozen=True):
 
     @property
     def has_succeeded(self) -> bool:
-        """True if the rollout has installed its release, and was not given up."""
+        """True if the rollout has installed its release, and was not aborted or rolled back."""
         return self.phase.goes_forward and not (self.prepare_only or self.all_left_out)
 
     @classmethod

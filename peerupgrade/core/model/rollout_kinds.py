@@ -47,7 +47,7 @@ class RolloutKind(StrEnum):
     def obeys_freezes(self) -> bool:
         """True if this kind of rollout waits during a freeze.
 
-        A downgrade does not, because the way back from a bad release must always be open.
+        A downgrade does not, because it must always be possible to roll back a bad release.
         """
         match self:
             case RolloutKind.DOWNGRADE:

@@ -1,10 +1,13 @@
-"""The ways on from a blocker or a refusal, as values, and their words.
+"""The remedies for a blocker or a refusal, as values, and their wording.
 
-Theory of operation: a remedy is a tuple of ways, the best first. A way is a command with its
-arguments, or an act outside of peerupgrade, such as starting a node. The printed words, their
-plural, the buttons of the live page and the simulator's operator all come from these values, so
-what is printed is what has been tried. A reason lists every way that may help, and
-`core/rollout/offers.py` drops the commands that would be refused now.
+Theory of operation: a remedy is a command with its arguments, or an act outside of peerupgrade,
+such as starting a node. A blocker or a refusal has a tuple of remedies, the best first. The printed
+words, their plural, the buttons of the live page and the simulator's operator all come from these
+values, so the advice that is printed is the advice that was tested. A reason lists every remedy
+that may help, and `core/rollout/offers.py` drops the commands that would be refused now.
+
+In the code, a remedy is a `Way`. That class, `Ways` and the field `ways` are released names, so
+they stay, and variables are called `way` and `ways` after them.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ class Act(StrEnum):
 
 
 class If(StrEnum):
-    """A condition of a way that only the operator can check."""
+    """A condition of a remedy that only the operator can check."""
 
     ALWAYS = ""
     LASTS = "if it lasts"
@@ -104,23 +107,23 @@ class Way(Struct, frozen=True, omit_defaults=True, gc=False):
     then: tuple[Way, ...] = ()
 
     def __str__(self) -> str:
-        """Return this way in words, so that no message can show its fields instead."""
+        """Return this remedy in words, so that no message can show its fields instead."""
         return _words(self)
 
     def only(self, condition: If) -> Way:
-        """Return this way under a condition."""
+        """Return this remedy under a condition."""
         return replace(self, condition=condition)
 
     def to(self, purpose: str) -> Way:
-        """Return this way with its purpose, such as "give up"."""
+        """Return this remedy with its purpose, such as "give up"."""
         return replace(self, purpose=f"to {purpose}")
 
     def before(self, *following: Way) -> Way:
-        """Return this way, followed by others."""
+        """Return this remedy, followed by others."""
         return replace(self, then=(*self.then, *following))
 
     def on(self, nodes: tuple[str, ...], instead_of: str) -> Way:
-        """Return this way for other nodes, as far as it concerns the node `instead_of`."""
+        """Return this remedy for other nodes, as far as it concerns the node `instead_of`."""
         own = nodes if self.nodes == (instead_of,) else self.nodes
         return replace(self, nodes=own, then=tuple(way.on(nodes, instead_of) for way in self.then))
 
@@ -174,7 +177,7 @@ _TAKE_SEVERAL = (Act.RETRY, Act.SKIP, Act.EXCLUDE)
 
 
 def in_words(ways: Iterable[Way]) -> str:
-    """Return a remedy as text."""
+    """Return the remedies as one text."""
     text = ""
     for way in ways:
         words = _words(way)
@@ -208,7 +211,7 @@ def _words(way: Way) -> str:
 
 
 class Refusal(RefusedError):  # noqa: N818 - callers know it as `RefusedError`
-    """A refusal whose hint is made of ways on."""
+    """A refusal whose hint is made of remedies."""
 
     def __init__(self, message: str, rule: str, *ways: Way) -> None:
         super().__init__(message, rule=rule, hint=in_words(ways))

@@ -61,7 +61,7 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
 
 
 def converting_back(blocker: Blocker, record: ClusterRecord) -> Blocker:
-    """Return a blocker of a conversion, with what is special about the way back."""
+    """Return a blocker of a conversion, adapted to records that are converted back."""
     if record.downgraded_from is None:
         return blocker.noting("a server has lost writes since the records were converted back")
     abort = run(Act.ABORT) if record.rollout else run(Act.RELEASE) if record.hold else None

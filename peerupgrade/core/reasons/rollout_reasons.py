@@ -62,7 +62,7 @@ def _change(*options: object) -> Way:
 
 
 def abort_or_roll_back(rollout: Rollout) -> Way:
-    """Return the way to give up a rollout."""
+    """Return the remedy that rolls a rollout back, or aborts it if it cannot be rolled back."""
     return ROLL_BACK if rollout.kind.can_be_rolled_back else _ABORT.to("give up")
 
 
@@ -96,7 +96,7 @@ def in_progress(rollout: Rollout) -> str:
 
 
 def remedies_to_end(rollout: Rollout) -> Ways:
-    """Return how a rollout ends, or can be made to end sooner."""
+    """Return the remedies that end a rollout, which may be to wait for its end."""
     if rollout.phase is RolloutPhase.ABORTED:
         return wait("wait until those nodes serve again"), run(Act.ABORT, "--now"), ROLL_BACK
     if rollout.pause is not None:
@@ -310,7 +310,7 @@ def _what_worked(progress: TurnProgress) -> str:
 
 
 def _or_end(progress: TurnProgress) -> Ways:
-    """Return the way to give up the rollout."""
+    """Return the remedy that aborts the rollout or rolls it back."""
     changes_nothing = progress.kind.keeps_version or progress.step is TurnStep.PREPARE
     return (_ABORT.to("give up") if changes_nothing or progress.is_restoring else ROLL_BACK,)
 
