@@ -1,4 +1,4 @@
-"""The command `bake end`, which ends the bake time, whoever has asked for it."""
+"""The command `bake end`, which ends the bake time, whether nodes or a rollout asked for it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,9 @@ def end_bake(snapshot: Snapshot, command: EndBake) -> SetBake:
         raise _no_bake(None)
     record, now_ms, of_rollout = snapshot.record, snapshot.now_ms, rollout_bake(snapshot)
     bake, level_bake, rollout = record.bake, record.level_bake, record.rollout
-    if failing_requests(snapshot) and not unready_members(snapshot):  # they keep it from beginning
+    # Failing requests keep a bake time from beginning (R69), so there may be none to end. It is
+    # created here, so that an operator can overrule those failures.
+    if failing_requests(snapshot) and not unready_members(snapshot):
         if version := baked_version(snapshot):
             bake = bake or Bake(version, now_ms, now_ms)
         if level := baked_level(snapshot):

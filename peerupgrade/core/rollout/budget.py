@@ -36,8 +36,8 @@ def down_and_budget(
 ) -> tuple[frozenset[str], int]:
     """Return who counts as down if `member` is upgraded next, and how many may be down.
 
-    `member` must be alive. Members that have not confirmed the acting version, or have an
-    operator's slot, are not added, because the store counts those itself.
+    `member` must be alive. The result need not include the members that have not confirmed the
+    acting version, or that have an operator's slot, because the store counts those itself.
     """
     rollout, budget = snapshot.record.rollout, rollout_budget(snapshot)
     in_turn = blocking_turns(snapshot, member, liveness)
@@ -52,29 +52,42 @@ def down_and_budget(
 def _down_without_turn(
     snapshot: RolloutSnapshot, member: Member, liveness: Liveness
 ) -> frozenset[str]:
+    """Return the members that count as down for `member`, for other reasons than their turns."""
     record, down = snapshot.record, liveness.unreachable
     if _is_repair(snapshot, member, liveness):
         return frozenset()
     if is_rolling_back(record.rollout, member):
-        # The way back must not depend on programs that the rollout has never touched.
+        # A rollback must not wait for unhealthy programs that the rollout has never touched.
         return down | broken_by_rollout(snapshot)
-    if not is_broken(member):  # or broken programs would wait for each other
+    # Unhealthy and drained members count as down, or the rollout could drain the last working
+    # program. They are ignored if `member` is broken itself, or broken programs would wait for each
+    # other.
+    if not is_broken(member):
         down |= impaired_names(snapshot) - unconfirmed_members(snapshot)  # mutant: health down
     return down
 
 
 def blocking_turns(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> frozenset[str]:
-    """Return the members whose turns `member` may have to wait for."""
+    """Return the members whose turns `member` may have to wait for.
+
+    A repair does not wait for the turn of a member that is not alive, which may never end.
+    """
     if _is_repair(snapshot, member, liveness):
         return running_turns(snapshot, liveness)
     return names_in_turn(snapshot)
 
 
 def _is_repair(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
-    """True if the member goes back from a release that has broken its program, or all old ones."""
+    """True if rolling this member back is a repair, which does not wait for the budget.
+
+    That is so if the release has broken the member's own program, or the programs of all members
+    that still have an old release.
+    """
     if not goes_back(snapshot.record.rollout, member):
         return False
     is_of_no_use = is_broken(member) or fails_requests(member)
+    # Without this exception, one dead machine could use up the budget, and the broken release would
+    # stay in place for as long as that machine is down.
     return is_of_no_use or is_old_release_down(snapshot, liveness)  # mutant: R64 repair
 
 
@@ -114,6 +127,7 @@ def rollout_budget(snapshot: RolloutSnapshot) -> int:
 
 def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many more members may be upgraded before the canaries or the stage are done."""
+    # A whole budget of members could otherwise be upgraded at once, past the end of the stage.
     # mutant: STAGE
     return min((canaries_left(snapshot, rollout), upgrades_left(snapshot, rollout)))
 
@@ -121,5 +135,7 @@ def upgrades_before_review(snapshot: Snapshot, rollout: Rollout) -> int:
 def canaries_left(snapshot: Snapshot, rollout: Rollout) -> int:
     """Return how many members may be upgraded before the canary pause; all if there is none."""
     canary = rollout.strategy.canary
+    # The budget may be larger than the number of canaries. Without this limit, further members
+    # would be upgraded before an operator has looked at the canaries.
     # mutant: turn first
     return max(0, canary - len(upgraded_names(snapshot))) if canary else len(snapshot.members)

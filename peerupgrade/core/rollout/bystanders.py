@@ -3,18 +3,19 @@
 Theory of operation: a release with a forgotten gate writes or sends something that the previous
 release cannot read. The upgraded node is healthy, and the others fail. A rollout normally upgrades
 unhealthy nodes first, which would push such a release through. So the master notes at the first
-turn which members are not healthy. Any other member that still has its old release is a bystander,
-and its failure counts against the new release.
+turn which members are not healthy, and excuses them. Any other member that still has its old
+release is a bystander, and its failure counts against the new release.
 
 Some programs are unhealthy for as long as a peer is down, which looks just like a release that has
 broken all nodes. So bystanders are judged only between turns, unless earlier turns have shown that
-this program is not of that kind (R77). A turn shows that if its node has failed more probes in a
-row than make a program unhealthy, and the others have stayed healthy. A quicker restart shows
-nothing, because their probes may have missed it. One turn with the opposite result outweighs all
-others of its rollout and of the next, because the program may depend on only some of its nodes.
+the members cope without a peer (R77). A turn is evidence for that if its node was down for enough
+probes to count as unhealthy, while the others stayed healthy. A quicker restart is no evidence,
+because the probes of the others may have missed it. If the others have failed during even one turn,
+that outweighs all other turns of this rollout and of the next, because the program may depend on
+only some of its nodes.
 
-A member whose release is below the acting version is no bystander. It may not operate, so its agent
-may never have started the program, and no new release has to work beside it.
+A member whose release is below the acting version is not a bystander. It may not operate, so its
+agent may never have started the program, and no new release has to work beside it.
 
 Only upgrades have bystanders. Operators restart or downgrade because they expect nodes to fail.
 """
@@ -63,7 +64,10 @@ def excuse(rollout: Rollout, names: Collection[str]) -> Rollout:
 
 
 def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
-    """Return an upgrade that gives its first turn, with a note of who is failing already."""
+    """Return the rollout with a note of the members that were failing before its first turn.
+
+    Their failures are not blamed on the new release. Notes that the rollout has already are kept.
+    """
     if rollout.kind is not RolloutKind.UPGRADE or not rollout.phase.goes_forward:
         return rollout
     if rollout.excused is None:
@@ -74,7 +78,8 @@ def note_earlier_failures(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollou
     failing = groups.names_where(snapshot, _has_just_failed).union(
         disturbed_members(snapshot, record.acting)
     )
-    # A release that was given up explains its own failures, if the other members do without any.
+    # If only members with a rejected release fail, while other members work, that release is the
+    # likely cause. The failures then do not excuse these members once they have the new release.
     rejected = groups.names_where(snapshot, has_rejected_release, record)
     is_explained = failing <= rejected and len(rejected) < len(snapshot.members)
     return replace(rollout, failing_before=() if is_explained else tuple(sort_naturally(failing)))
@@ -87,7 +92,9 @@ def _has_just_failed(member: Member) -> bool:
 def note_how_others_coped(
     snapshot: RolloutSnapshot, rollout: Rollout, ended: Collection[Turn]
 ) -> Rollout:
-    """Return the rollout with what the turns that end now have shown about the other members."""
+    """Return the rollout with a note of whether the others stayed healthy during these turns."""
+    # A turn is evidence only if the probes of its own node saw the program down. The other members
+    # may not have noticed a quicker restart at all.
     began_ms = [  # mutant: R77 seen
         turn.at_ms
         for turn in ended
@@ -96,13 +103,17 @@ def note_how_others_coped(
         and member.health is not None
         and member.health.down_in == turn.id
     ]
+    # Once the others have failed during a turn, a later turn must not overwrite that: they may
+    # depend on only some of the nodes.
     if not began_ms or rollout.others_coped is False:  # mutant: R77 once
         return rollout
     troubled = groups.names_where(snapshot, _had_health_trouble, min(began_ms))
     outdated = groups.names_where(snapshot, _is_outdated, snapshot.record.acting)
     ignored = names_in_turn(snapshot).union(rollout.excused or (), rollout.skipped, outdated)
+    # If no other member has probes, the absence of failures proves nothing.
     if not groups.names_where(snapshot, _is_monitored) - ignored:
         return rollout
+    # The others have coped only if none of them has had any trouble since the turns began.
     return replace(rollout, others_coped=troubled <= ignored)  # mutant: R77 coped
 
 
@@ -111,6 +122,7 @@ def _is_outdated(acting: Version, member: Member) -> bool:
 
 
 def _had_health_trouble(since_ms: int, member: Member) -> bool:
+    """True if a member's health is in doubt now, or has changed since `since_ms`."""
     return _is_monitored(member) and (is_in_doubt(member) or member.health_since_ms > since_ms)
 
 
@@ -122,11 +134,13 @@ def others_cope(record: RolloutRecord) -> bool | None:
     """Return whether the members stay healthy while one is down; None if no turn has shown it."""
     rollouts = (record.rollout, record.rollout_end, record.task_end)
     shown = {rollout.others_coped for rollout in rollouts if rollout is not None}
-    return False not in shown if shown - {None} else None
+    if not shown - {None}:
+        return None
+    return False not in shown
 
 
 def outage_at_ms(rollout: Rollout, bystander: Member) -> int:
-    """Return from when the failure of a bystander during a turn is no passing trouble."""
+    """Return the time from which a bystander's failure during a turn counts as an outage."""
     began_ms = min((turn.at_ms for turn in rollout.turns), default=0)
     return max(bystander.health_since_ms, began_ms) + OUTAGE_MS
 
@@ -140,7 +154,11 @@ def turn_steps(snapshot: RolloutSnapshot, liveness: Liveness) -> set[TurnStep]:
 
 
 def overrule_disturbances(snapshot: Snapshot, rollout: Rollout) -> Rollout:
-    """Return the rollout after an operator has said that its release has not disturbed anybody."""
+    """Return the rollout after an operator has decided that its release is not at fault.
+
+    The members whose failed requests or crashes were blamed on the release then count as having
+    failed before the rollout.
+    """
     if not (blamed := blamed_members(snapshot)):
         return rollout
     names = sort_naturally({*(rollout.failing_before or ()), *blamed})
@@ -152,17 +170,21 @@ def failed_bystanders(snapshot: RolloutSnapshot) -> frozenset[str]:
     """Return the bystanders that fail while another member has or gets the new release."""
     rollout = snapshot.record.rollout
     # A rollback also removes the release from members that have joined with it.
-    is_left = rollout.phase is RolloutPhase.ROLLING_BACK and pending_names(snapshot)
-    if rollout.excused is None or not (rollout.turns or upgraded_names(snapshot) or is_left):
+    has_leftovers = rollout.phase is RolloutPhase.ROLLING_BACK and pending_names(snapshot)
+    # Until the master has noted who was failing before, no failure can be blamed on the release.
+    if rollout.excused is None or not (rollout.turns or upgraded_names(snapshot) or has_leftovers):
         return frozenset()
     unhealthy = groups.names_where(snapshot, is_unhealthy).difference(rollout.excused)
     failed = unhealthy.union(blamed_members(snapshot))
     if failed:
         failed &= groups.names_where(snapshot, _is_untouched, groups.record_without_turns(snapshot))
+    # A member in its own turn or in maintenance is expected to fail. Every other failure is
+    # reported, or the rollout would upgrade the broken nodes first and push the release through.
     return failed - names_in_turn(snapshot) - names_in_maintenance(snapshot)  # mutant: R65
 
 
 def _is_untouched(record: RolloutRecord, member: Member) -> bool:
+    """True if a member still has a usable old release, and the rollout has not worked on it."""
     rollout = record.rollout
     return (
         takes_part(member)
@@ -187,7 +209,7 @@ def has_other_explanation(rollout: Rollout, bystander: Member) -> bool:
 def is_old_release_down(snapshot: RolloutSnapshot, liveness: Liveness) -> bool:
     """True during a rollback if bystanders have failed, and no node with an old release serves.
 
-    Nothing may get better then until the last node has lost the new release.
+    In that case, it may be that no node recovers until the new release is gone from the last one.
     """
     if snapshot.record.rollout.phase is not RolloutPhase.ROLLING_BACK:
         return False
@@ -196,7 +218,12 @@ def is_old_release_down(snapshot: RolloutSnapshot, liveness: Liveness) -> bool:
 
 
 def next_repairs(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str]:
-    """Return the members whose first turn on the way back may make the good release work (R64)."""
+    """Return the members that should be rolled back next, so that the good release works (R64).
+
+    Normally, these are the members that serve nobody. If the new release has broken all old nodes,
+    even the working members must lose it first. A member that has had its rollback turn is left
+    out.
+    """
     if not is_old_release_down(snapshot, liveness):
         return awaiting_repair(snapshot)
     untried = groups.names_where(snapshot, _may_go_back, groups.record_without_turns(snapshot))
@@ -205,12 +232,15 @@ def next_repairs(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[str
 
 def _may_go_back(record: RolloutRecord, member: Member) -> bool:
     has_failed = member.preparation is not None and member.preparation.state is TurnState.FAILED
+    # A member that cannot get the good release gets no turn, so a failed node must not end its own
+    # turn to make room for it.
     is_stuck = has_failed and may_lack_release(record, member)  # mutant: R76 loop
     return awaits_first_rollback_turn(record, member) and not is_stuck
 
 
 def _serves_old(record: RolloutRecord, member: Member) -> bool:
     is_old = not member.installed.satisfies(record.rollout.version)
-    # A release that was given up earlier must go, too, and does not show that the good one works.
+    # A release that was rejected earlier must be removed, too. That it works does not show that the
+    # good release does.
     is_old &= not has_rejected_release(record, member)
     return is_old and not condition_of(record, member).counts_as_down

@@ -19,12 +19,15 @@ def catch_up_release(snapshot: Snapshot) -> Version | None:
     if not is_formed(snapshot) or not snapshot.verified:
         return None
     record, rollout = snapshot.record, snapshot.record.rollout
+    # A freeze forbids installations, and no master checks that for a turn that a node gives itself.
     if record.freeze_at(snapshot.now_ms) is not None:  # mutant: R84 freeze
         return None
     if record.downgrade is not None:
-        return None  # the acting version is about to be given up
+        return None  # the acting version is about to be lowered
     if rollout is None or rollout.kind.keeps_versions:
         return last_good_release(snapshot)
     if rollout.kind is RolloutKind.DOWNGRADE:
         return rollout.version if rollout.version >= record.acting else None
+    # The release of the running upgrade has not proved itself yet. Installing it here would bypass
+    # the canaries and the checks of the rollout.
     return good_release(record, with_last_good(snapshot, rollout))  # mutant: R84 canary

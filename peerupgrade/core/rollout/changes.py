@@ -20,7 +20,7 @@ _UPGRADE_ONLY_OPTIONS = {"bake_ms", "probation_ms", "on_unhealthy"}
 
 
 def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Turn:
-    """Return a turn that is marked as given up, so that its member serves again.
+    """Return the turn marked as abandoned, so that its member returns to service.
 
     With `now`, the running step is interrupted. With `restores`, the member first returns to the
     last good release.
@@ -31,7 +31,10 @@ def abandon_turn(turn: Turn, *, now: bool = False, restores: bool = False) -> Tu
 def skip_member(
     snapshot: Snapshot, rollout: Rollout, node: str, *, now: bool = False, restores: bool = False
 ) -> Rollout:
-    """Leave a member out and apply `abandon_turn` to its turn, or raise `UnknownMemberError`."""
+    """Return the rollout with a member skipped, and with that member's turn abandoned.
+
+    See `abandon_turn` for `now` and `restores`. An unknown node raises `UnknownMemberError`.
+    """
     check_member(snapshot, rollout, node)
     turn, skipped = rollout.turn_of(node), tuple(sort_naturally({*rollout.skipped, node}))
     rollout = replace(lift_pause_of(rollout, node), skipped=skipped)
@@ -41,7 +44,7 @@ def skip_member(
 
 
 def include_again(rollout: Rollout, node: str) -> Rollout:
-    """Return the rollout with a member included again that was skipped or had failed."""
+    """Return the rollout without its notes that a member was skipped, failed or is rolled back."""
     skipped, failed, rolling_back = (
         tuple(name for name in names if name != node)
         for names in (rollout.skipped, rollout.failed, rollout.rolling_back)

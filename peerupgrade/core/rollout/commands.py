@@ -295,7 +295,10 @@ def _roll_back_ended(
 
 
 def _rollback_remedies(snapshot: FormedSnapshot) -> Ways:
-    """Return the way back from an unfinished upgrade. It never removes the last good release."""
+    """Return the advice to roll back to the last good release, or () if that is not possible.
+
+    Nothing is advised if the rollback would have to lower the acting version.
+    """
     good = rollback_target(snapshot)
     if good is None or good < snapshot.record.acting:
         return ()
@@ -303,6 +306,7 @@ def _rollback_remedies(snapshot: FormedSnapshot) -> Ways:
 
 
 def _check_idle(snapshot: Snapshot) -> None:
+    """Raise `RefusedError` if a rollout is in progress, or a downgrade was requested."""
     check_obstacles(requested_obstacles(snapshot.record))
     if has_rollout(snapshot):
         rollout = snapshot.record.rollout
@@ -357,6 +361,7 @@ def _start(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
 
 
 def _check_takes_part(members: Collection[Member]) -> None:
+    """Raise `RefusedError` if all of these members are ephemeral."""
     if are_all_ephemeral(members):
         raise ephemeral_error([member.id for member in members])
 
@@ -386,8 +391,8 @@ def _as_prepare_only(snapshot: Snapshot, rollout: Rollout) -> Rollout:
 def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout) -> Rollout:
     """Build the rollout for an operator's command without checking that it is allowed.
 
-    If the command names the last good release, and some nodes have more than that, the new rollout
-    is a rollback of the last one.
+    If the command names the last good release, and the last rollout has left another release on
+    some nodes, the result is a rollback of that rollout.
 
     Raises:
         UnknownMemberError: The command asks to skip a node that is not a member.
@@ -397,6 +402,8 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
         rollout = Rollout(
             record.next_id, command.version, command.by, command.reason, snapshot.now_ms
         )
+        # A second attempt at an aborted release continues the first one, so that the members which
+        # were upgraded then are judged, too.
         last = record.rollout_end
         if (
             last is not None
@@ -412,15 +419,17 @@ def new_rollout(snapshot: FormedSnapshot, record: FormedRecord, command: StartRo
 def _rollback_to(
     snapshot: FormedSnapshot, record: FormedRecord, command: StartRollout
 ) -> Rollout | None:
+    """Return the rollback of the last rollout if the command amounts to that; otherwise None."""
     rollback = reopened_rollback(snapshot, command.by, command.reason)
     if rollback is None:
         return None
     good = good_release(record, rollback)
-    has_more = any(
+    # Members that are merely older than the good release need an upgrade, and not a rollback.
+    has_work_to_undo = any(
         member.installed >= good or is_work_of(rollback, member.turn_progress)
         for member in pending_members(with_rollout(snapshot, rollback))
     )
-    return rollback if has_more and good == command.version else None
+    return rollback if has_work_to_undo and good == command.version else None
 
 
 def _check_supported(
@@ -428,8 +437,8 @@ def _check_supported(
 ) -> None:
     """Refuse a rollout of a release that does not support the versions that the cluster uses.
 
-    `lowest` is the oldest version that the release supports. With None, that is taken from members
-    that have the release, and nothing is checked if there are none.
+    `lowest` is the oldest version that the release supports. With None, it is taken from the
+    members that have the release, and nothing is checked if there are no such members.
     """
     reported = [
         member.lowest for member in snapshot.members.values() if member.installed == version
@@ -438,6 +447,8 @@ def _check_supported(
     if known is None:
         return
     rule = decide_admission(record, version, known, is_member=True).rule
+    # The store would not let a node serve with this release, so its first turn would take a node
+    # down for nothing.
     if rule in (Rule.LOWEST_ABOVE_ACTING, Rule.LOWEST_ABOVE_DATA):  # mutant: turn serve
         message, way = version_message(rule, record, f"a node with {version}", version, known)
         raise Refusal(message, rule, way)
@@ -521,6 +532,7 @@ def _abort(
         return back, HistoryKind.ROLLED_BACK
     match rollout.phase:
         case RolloutPhase.ROLLING_BACK:
+            # An abort would end the rollback halfway, and leave some nodes with the bad release.
             raise _already_rolling_back(snapshot, rollout)  # mutant: command abort
         case RolloutPhase.ABORTED:
             if not (command.now and rollout.turns):
@@ -542,6 +554,8 @@ def _already_rolling_back(snapshot: Snapshot, rollout: Rollout) -> Refusal:
 def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
     """Refuse to roll back members whose release has become the acting version."""
     record, changed = snapshot.record, changed_members(snapshot, rollback)
+    # No member could serve with the earlier release any more. The acting version has to be lowered
+    # first, which only a downgrade does.
     if changed and is_too_late(record, rollback):  # mutant: turn risen
         earlier = version_before(rollback, changed[0])
         if rollback.last_good is not None and rollback.last_good < record.acting:
@@ -557,6 +571,11 @@ def _check_not_too_late(snapshot: FormedSnapshot, rollback: Rollout) -> None:
 
 
 def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
+    """Return the rollout without its pause, or in its next stage if it waits for that.
+
+    The command is refused while a turn has failed or an upgraded member is unhealthy, because the
+    master would pause the rollout again.
+    """
     if rollout.pause is None and completed_stage(snapshot, rollout) is not None:
         return begin_next_stage(snapshot, rollout)
     if rollout.pause is None:
@@ -571,7 +590,7 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
                 run(Act.SKIP, node=turn.node).only(If.TRUSTED),
             )
     paused_by, bystanders = rollout.pause.by, failed_bystanders(snapshot)
-    if paused_by in blamed_members(snapshot):  # the operator has chosen to go on all the same
+    if paused_by in blamed_members(snapshot):  # the operator accepts the failed requests or crashes
         rollout = overrule_disturbances(snapshot, rollout)
         snapshot = with_rollout(snapshot, rollout)
     for member, why in failed_after_upgrade(snapshot) if rollout.phase.is_careful else ():
@@ -590,16 +609,21 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
 
 
 def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:
+    """Return the rollout with another attempt at whatever has failed on a node.
+
+    That can be its preparation, a step of its turn, or a whole turn after which the rollout has
+    skipped the node.
+    """
     preparation = rollout.preparation_of(node)
     if preparation in failed_preparations(snapshot, rollout):
         return retry_preparations(lift_pause_of(rollout, node), (preparation,), snapshot.now_ms)
     turn, pending = rollout.turn_of(node), {member.id for member in pending_members(snapshot)}
     is_aborted = rollout.phase is RolloutPhase.ABORTED
     is_left_out = turn is None and node in rollout.failed and not is_aborted
-    if is_left_out and node not in pending:  # else it is rolled back
+    if is_left_out and node not in pending:  # a failed node that is pending awaits its rollback
         return include_again(rollout, node)
     if node in pending and (lifted := lift_pause_of(rollout, node)) != rollout:
-        return lifted  # it has undone its failed upgrade by itself (R43)
+        return lifted  # the node has undone its failed upgrade by itself (R43), and gets a new turn
     progress = turn_progress(snapshot.members.get(node), turn) if turn is not None else None
     if turn is None or progress is None or not is_stopped(progress, turn):
         check_member(snapshot, rollout, node)

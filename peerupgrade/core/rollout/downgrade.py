@@ -1,15 +1,14 @@
 """The command `rollback`, which installs an older release.
 
-Theory of operation: during a rollout, the command begins the rollback of that rollout; see
-`rollback`. Otherwise it begins a downgrade, a rollout of its own. It names the release, so a
-repetition finds nothing to do.
+Theory of operation: during a rollout, the command begins the rollback of that rollout; see the
+module `rollback`. Otherwise it begins a downgrade, which is a rollout of its own. The command names
+the release to install, so repeating it does not go back any further.
 
-No member may have less installed than the acting version, and everything
-stored must be readable for it. `raising/downgrade` ensures both: it lowers the acting version
-first, and the same write to the store begins the rollout. If the acting version is low enough
-already, only the rollout begins. It takes no member down before all have confirmed the lower
-version, and keeps the acting version from rising until its end. Everything else is as in an
-upgrade.
+No member may have a release below the acting version, and the older release must be able to read
+everything that is stored. `raising/downgrade` ensures both: it lowers the acting version first, and
+the same write to the store begins the rollout. If the acting version is low enough already, only
+the rollout begins. The rollout takes no member down before all have confirmed the lower version,
+and it keeps the acting version from rising until its end. Everything else is as in an upgrade.
 
 If members have a step that gets the release ready, such as a download, the rollout begins first,
 and the master asks for the lower acting version once all have prepared (R45). So a release that
@@ -17,7 +16,8 @@ they cannot get changes nothing.
 
 Operators may have installed the older release by hand already, so that no node can serve. Then the
 rollout has no turn to give, and the command only lowers the acting version. It still begins a
-rollout, because a downgrade without one leaves a hold that would stop the next upgrade.
+rollout, because lowering the version without a rollout leaves a hold that would stop the next
+upgrade.
 """
 
 from __future__ import annotations
@@ -96,8 +96,8 @@ class StartDowngrade(Struct, frozen=True):
 
     `strategy` has the options of the rollout, such as how many nodes may be down at once. Options
     that delay or roll back a newer version do not apply. With `now`, the running steps of the
-    rollout that is given up are interrupted. With `converts_back`, documents in newer formats are
-    converted back before any node is taken down.
+    rollout that is rolled back are interrupted. With `converts_back`, documents in newer formats
+    are converted back before any node is taken down.
     """
 
     version: Version
@@ -138,9 +138,11 @@ def start_downgrade(snapshot: Snapshot, command: StartDowngrade) -> SetDowngrade
 
 
 def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
-    """Return the rollback of the current or last rollout, if the command stands for that.
+    """Return the rollback of the current or last rollout, if the command amounts to that.
 
-    After the end of a rollout, a downgrade is preferred, because it obeys all options.
+    Once a rollout has ended, a downgrade is preferred, because it obeys all options. A rollback is
+    used then only if a master may be too old for downgrades, or if a member needs a repair that a
+    downgrade would miss.
     """
     if not is_formed(snapshot):
         return None
@@ -160,8 +162,11 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
     if is_too_late(record, back) or not is_build_of(good, command.version):
         return None
     if rollout is not None and rollout.phase is RolloutPhase.ROLLING_BACK:
+        # The rollback is running already. Starting it afresh would undo the pause and the skips
+        # that operators have ordered since.
         return _with_interrupts(snapshot, rollout) if command.now else None  # mutant: R40 repeated
     changes = changes_of(command.strategy)
+    # A budget given as a number replaces a percentage that the upgrade had.
     if "budget" in changes:
         changes = {"budget_percent": 0, **changes}
     strategy = dataclasses.replace(back.strategy, **changes)
@@ -212,7 +217,10 @@ def new_downgrade(snapshot: Snapshot, record: ClusterRecord, command: StartDowng
 
 
 def _build_before(snapshot: Snapshot, record: ClusterRecord, version: Version) -> Version:
-    """Return `version` with the build, such as `+g1a2b`, that members had, unless it names one."""
+    """Add the build that members had before their last turn, such as `+g1a2b`, to `version`.
+
+    The version is returned as it is if it names a build already, or if no such build is known.
+    """
     if version.build:
         return version
     last = (member.turn_progress for member in snapshot.members.values())
@@ -222,7 +230,7 @@ def _build_before(snapshot: Snapshot, record: ClusterRecord, version: Version) -
 
 
 def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obstacle]:
-    """Return all that forbids this rollout of an older version, or lowering the acting version."""
+    """List everything that forbids this downgrade, including the lowering of the acting version."""
     version = command.version
     if not is_formed(snapshot) or not snapshot.verified:
         return obstacles(snapshot, version)
@@ -259,7 +267,7 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
 
 
 def _unknown_release(snapshot: FormedSnapshot, version: Version) -> list[Obstacle]:
-    """Return an obstacle if no member is there, and nothing shows that a release exists (R45)."""
+    """Return an obstacle if there are no members, and no sign that the release exists (R45)."""
     if snapshot.members or version in (rollback_target(snapshot), refused_as_old(snapshot)):
         return []
     evidence = f"the cluster has no members, and no node has tried to join with {version}"
@@ -279,7 +287,7 @@ def refused_as_old(snapshot: FormedSnapshot) -> Version | None:
 def _running_rollout_obstacle(
     snapshot: FormedSnapshot, rollout: Rollout, command: StartDowngrade
 ) -> Obstacle:
-    """Return the obstacle of a rollout whose rollback is not what the command asks for."""
+    """Return the obstacle that a running rollout is to the command, with remedies that fit."""
     version, good = command.version, rollback_target(snapshot)
     evidence, again = in_progress(rollout), run(Act.ROLLBACK, version)
     acting, first = snapshot.record.acting, again
@@ -304,7 +312,7 @@ def _running_rollout_obstacle(
 
 
 def after_abort(rollout: Rollout, way: Way) -> Way:
-    """Return the way to end a rollout, followed by a command that it stands in the way of."""
+    """Return the remedy of ending the rollout, followed by `way`, which the rollout blocks."""
     if rollout.phase.goes_forward:
         return run(Act.ABORT).before(_WAIT_FOR_END, way)
     return _WAIT_FOR_END.before(way)
@@ -324,5 +332,6 @@ def repeated_rollout(
     elif last.kind is not RolloutKind.DOWNGRADE:
         return None
     left_out = map(snapshot.members.get, set(last.skipped).difference(command.skip))
-    is_whole = not any(member and member.installed > goal for member in left_out)
-    return last if is_whole and is_build_of(goal, command.version) else None
+    # A member that the rollout has skipped, but the command does not, still has to go back.
+    covers_all = not any(member and member.installed > goal for member in left_out)
+    return last if covers_all and is_build_of(goal, command.version) else None

@@ -1,4 +1,4 @@
-"""Decides when a rollout ends, or moves on to its next phase, such as a trial period."""
+"""Decides when a rollout ends, or moves on to its next phase, such as a probation."""
 
 from __future__ import annotations
 
@@ -49,6 +49,7 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
     this only while no node upgrade is in progress.
     """
     record = snapshot.record
+    # A node that is rebooting is not a member, so the rollout would seem complete without it.
     if nodes_to_return(snapshot, now_ms):  # mutant: R70 rollout
         return None
     match rollout.phase:
@@ -61,6 +62,8 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
         case RolloutPhase.PROBATION:
             return _after_probation(snapshot, record, rollout, now_ms)
         case RolloutPhase.ROLLING_BACK:
+            # Having the good release installed is not enough. A rollback that ended before its
+            # members serve again would report success during an outage.
             if pending_names(snapshot) or members_not_back(snapshot):  # mutant: R40 serve
                 return None
             return _end(snapshot, _note_incomplete_rollback(snapshot, rollout), now_ms)
@@ -71,9 +74,12 @@ def end_phase(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Decis
 def nodes_to_return(snapshot: RolloutSnapshot, now_ms: int) -> list[StoppedNode]:
     """Return the stopped nodes that are expected back, and that will need a turn then (R70).
 
-    The rollout stays open for them, or a reboot at the wrong moment would leave a machine with the
-    release that all others have got rid of. Its own turns show that nodes are changed in place,
-    even if none has ever returned with a newer release, as after a failed first upgrade.
+    The rollout stays open for them. Otherwise a reboot at the wrong moment would leave one machine
+    with the release that all others have got rid of.
+
+    Stopped nodes are expected back only where nodes are upgraded in place. A turn of this rollout
+    is proof of that, even if no node has ever returned with a newer release, as after a failed
+    first upgrade.
     """
     if not snapshot.stopped:
         return []
@@ -103,12 +109,17 @@ def _after_preparing(
     """
     if rollout.pause is not None or record.downgrade is not None:
         return None
-    # If none was skipped, the members have got the release by hand, and need the lower version.
-    if rollout.skipped and not pending_names(snapshot):  # all were left out, so nothing may change
+    # If operators have skipped every member that was left, the acting version must not change. If
+    # nobody is pending and nobody was skipped, the members have got the older release by hand, and
+    # they need the lower acting version to serve.
+    if rollout.skipped and not pending_names(snapshot):
         return _end(snapshot, rollout, now_ms)
+    # Otherwise a mistyped version, which no member can get, would become the acting version.
     if unprepared_names(snapshot):  # mutant: R45
         return None
-    if not has_settled(snapshot):  # a member has just joined, which is no reason for a refusal
+    # A member that has just joined has not confirmed the acting version yet. The request would be
+    # refused for that, although it only has to wait.
+    if not has_settled(snapshot):
         return None
     requested = Downgrade(
         rollout.version, rollout.by, rollout.reason, now_ms, converts_back=rollout.converts_back
@@ -127,7 +138,9 @@ def _is_work_done(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> b
 
 
 def _are_all_done_and_healthy(snapshot: RolloutSnapshot, rollout: Rollout) -> bool:
-    """True if every member's turn has begun, without a pause or an unhealthy upgraded member."""
+    """True if no member waits for a turn, none fails after its turn, and there is no pause."""
+    # A pause holds even a rollout that has nothing left to do. Its end would let the acting version
+    # rise before an operator has looked.
     if pending_names(snapshot) or rollout.pause is not None:  # mutant: review end
         return False
     return not failed_after_upgrade(snapshot) and not members_not_back(snapshot)
@@ -141,7 +154,8 @@ def _begin_probation(
     if not has_probation or not has_raise_ahead(snapshot):
         return None
     have = len(upgraded_names(snapshot))
-    # A pause after the first nodes would be too late, if operators have upgraded them by hand.
+    # If operators have upgraded the nodes by hand, the canary pause has never happened. It is too
+    # late for it now, and the option would keep the probation from beginning.
     strategy = dataclasses.replace(rollout.strategy, canary=0)
     trying = replace(rollout, strategy=strategy, on_probation=True)
     why = f"{have} members have {rollout.version}"
@@ -171,11 +185,13 @@ def _after_probation(
 
 
 def _note_incomplete_rollback(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
-    """Return a rollback that has done all it can, changed so that it claims no more than that.
+    """Return a finished rollback, corrected so that it does not claim more than it has achieved.
 
-    It cannot replace ephemeral members, nor undo a raise that the store had lost for a while.
+    A rollback cannot undo a raise that the store had lost and a member has restored. It then ends
+    as aborted. Nor can it replace ephemeral members, so those with a newer release are listed as
+    skipped.
     """
-    if upgraded_names(snapshot):  # without such a raise, these members would still be pending
+    if upgraded_names(snapshot):  # only a restored raise keeps these from being pending
         return replace(rollout, rollback=False, aborted=True)
     good = good_release(snapshot.record, rollout)
     newer = (names for version, names in groups.by_installed(snapshot) if version > good)
@@ -193,6 +209,8 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
         if end.has_succeeded and held_release(record) == rollout.version:
             record = without_abort_hold(record)
     hold = _due_hold(snapshot, rollout, now_ms)
+    # The rollout has kept the acting version from rising. Without a hold in its place, the version
+    # would rise the moment that the rollout ends. An existing hold is not overwritten.
     if hold is not None and record.hold is None:  # mutant: R41 end
         record, end = replace(record, hold=hold), replace(end, was_held=bool(end.given_up))
     skipped = f", without {for_history(rollout.skipped)}" if rollout.skipped else ""
@@ -209,10 +227,12 @@ def _due_hold(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Hold |
     """
     match rollout.kind:
         case RolloutKind.DOWNGRADE:
-            # Otherwise it has not lowered the acting version, or a node keeps that down.
+            # No hold is needed if the downgrade never lowered the acting version, or if a node with
+            # the older release keeps the version from rising.
             would_rise = rollout.version >= snapshot.record.acting and has_raise_ahead(snapshot)
-            # If a program refuses the older version, giving up means returning to the newer.
-            # The same goes for data that is only partly converted back (R89).
+            # If a program refuses the older version, or the data is only partly converted back
+            # (R89), the cluster cannot stay where it is. An abort then has to let the version rise
+            # again.
             # mutant: R89 hold
             is_half_done = is_switch_refused(snapshot) or snapshot.record.converting_back_from
             if would_rise and not is_half_done:

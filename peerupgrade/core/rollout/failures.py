@@ -1,8 +1,8 @@
-"""The master's choice after a failure in a rollout: go on, pause, or go back.
+"""The master's response to a failure in a rollout: go on, pause, or roll back.
 
 Theory of operation: `troubles` finds the failures that have lasted long enough to need a response.
-For each, the first row of `RESPONSES` applies whose kind and condition match. If none does, the
-master goes on waiting.
+For each failure, the master applies the first row of `RESPONSES` whose kind and condition match. If
+no row matches, it goes on waiting.
 """
 
 from __future__ import annotations
@@ -90,6 +90,7 @@ def _roll_back_all(trouble: Trouble) -> Decision:
 
 
 def _roll_back_node(trouble: Trouble) -> Decision:
+    """Roll back only the failed member, and skip it for the rest of the rollout."""
     rollout = with_last_good(trouble.snapshot, trouble.rollout)
     back = _without_member(trouble, rollout, restores=True)
     back = replace(back, rolling_back=(*rollout.rolling_back, trouble.member.id))
@@ -97,14 +98,17 @@ def _roll_back_node(trouble: Trouble) -> Decision:
 
 
 def _leave_out(trouble: Trouble) -> Decision:
+    """Skip the failed member. It first rolls back if its installation was not completed."""
     rollout, node = trouble.rollout, trouble.member.id
-    # If it was left out before, even its earlier version cannot be installed.
+    # If the member is listed as failed already, this failure is that of its rollback. Ordering the
+    # rollback again would not help.
     restores = trouble.progress.partly_installed and node not in rollout.failed
     left = _without_member(trouble, rollout, restores=restores)
     return _adjusted(trouble, left, f"{trouble.why}; {node} is left out")
 
 
 def _retry(trouble: Trouble) -> Decision:
+    """Order another attempt at the turn, for which the member runs its prepare step first."""
     assert trouble.turn is not None
     progress, node = trouble.progress, trouble.member.id
     again = replace_turn(trouble.rollout, replace(trouble.turn, attempt=progress.attempt + 1))
@@ -113,12 +117,16 @@ def _retry(trouble: Trouble) -> Decision:
 
 
 def _prepare_later(trouble: Trouble) -> Decision:
+    """End the turn. The member gets a second turn, with a prepare step, unless it recovers."""
     version = trouble.progress.version
     return _end_turn(trouble, f"does not work with {version}, and prepares it unless it recovers")
 
 
 def _restore_working(trouble: Trouble) -> Decision:
-    """Give the member its previous release again, and leave the rest to an operator."""
+    """End an outage after a failed rollback by giving one member its newer release again (R82).
+
+    The rollout then pauses, and leaves the rest to an operator.
+    """
     snapshot, rollout, member = trouble.snapshot, trouble.rollout, trouble.member
     record, went = snapshot.record, member.turn_progress
     assert went is not None
@@ -130,8 +138,9 @@ def _restore_working(trouble: Trouble) -> Decision:
     turns = (*others, Turn(record.next_id, member.id, went.before, trouble.now_ms))
     restoring = replace(rollout, turns=turns, preparing=())
     if rollout.phase is RolloutPhase.ROLLING_BACK:
-        # From here, `resume` leads forward. The old release fails by itself, so that is not blamed
-        # on the new one, and no later failure must start the same rollback again.
+        # The rollback becomes an upgrade again, so that `resume` spreads the release that works.
+        # The old release fails by itself, so all members are excused, and the policy changes so
+        # that no later failure starts the same rollback again.
         strategy = dataclasses.replace(rollout.strategy, on_unhealthy=OnUnhealthy.PAUSE)
         forward = replace(restoring, rollback=False, cause="", strategy=strategy)
         restoring = excuse(forward, snapshot.members.keys())
@@ -154,10 +163,12 @@ def _only_waits(snapshot: RolloutSnapshot, turn: Turn) -> bool:
 
 
 def _accept(trouble: Trouble) -> Decision:
+    """End the turn of a member whose program has recovered after its time limit."""
     return _end_turn(trouble, f"works with {trouble.progress.version} after all")
 
 
 def _yield_turn(trouble: Trouble) -> Decision:
+    """End the turn of a member that is still unhealthy, so that the next one is rolled back."""
     version = trouble.progress.version
     return _end_turn(trouble, f"does not work with {version} yet, so the next node follows")
 
@@ -184,7 +195,7 @@ def _adjusted(trouble: Trouble, rollout: Rollout, why: str) -> Decision:
 
 
 class Row(NamedTuple):
-    """One choice: for these `kinds` of trouble, do `then` if `when` holds."""
+    """One rule: for these `kinds` of trouble, do `then` if `when` holds. `reason` says why."""
 
     kinds: Collection[Kind]
     when: Callable[[Trouble], object]
@@ -202,26 +213,28 @@ RESPONSES = (
     Row({Kind.OUTAGE}, lambda _: True, _restore_working,
         "The new release may have broken the old one for good, as by a migration (R82)."),
 
-    # --- going back ---
+    # --- rolling back ---
     Row({Kind.STEP}, lambda t: t.goes_forward and t.release_fails and t.wants(_ALL), _roll_back_all,
         "The new release does not come up, and the operator has asked for a rollback."),
     Row({Kind.STEP}, lambda t: t.goes_forward and t.release_fails and t.wants(_NODE),
         _roll_back_node,
-        "The same, but the operator suspects the host rather than the release."),
+        "The new release does not come up, and the operator has asked to roll back single nodes."),
     Row({Kind.UPGRADED}, lambda t: t.wants(_ALL), _roll_back_all,
-        "The new release has failed after its turn."),
+        "The new release has failed after its turn, and the operator has asked for a rollback."),
     Row({Kind.UPGRADED}, lambda t: t.wants(_NODE), _roll_back_node,
-        "The same, but the operator suspects the host rather than the release."),
+        "The new release has failed after its turn, and the operator has asked to roll back single"
+        " nodes."),
     Row({Kind.BYSTANDER},
         lambda t: t.wants(_ALL) and not has_other_explanation(t.rollout, t.member), _roll_back_all,
-        "The new release breaks the old one (R65). Rolling back a single node is no choice here,"
-        " because nothing tells which has done the harm."),
+        "The new release breaks the old one (R65). Rolling back a single node is not an option,"
+        " because nothing shows which node has done the harm."),
 
     # --- going on ---
     Row({Kind.STEP}, lambda t: t.goes_forward and t.is_tolerated, _leave_out,
         "The rollout's options allow this many failures."),
     Row(set(Kind), lambda t: t.rollout.pause, _wait,
-        "An operator has to look already, and the first reason for that must not be overwritten."),
+        "The rollout is paused already, and the first reason for the pause must not be"
+        " overwritten."),
     Row({Kind.RESTORED}, lambda t: t.has_recovered, _accept,
         "A pause would call an operator to a node that works (R64)."),
     Row({Kind.RESTORED}, lambda t: t.release_fails and (t.blocks_repair or t.is_release_in_turn),
@@ -229,16 +242,16 @@ RESPONSES = (
         "The bad release may have broken something that all nodes share. Then no node recovers"
         " before the last one has gone back (R64)."),
     Row({Kind.RESTORED}, lambda t: t.stays_unhealthy and t.blocks_repair, _yield_turn,
-        "The same, without waiting for the step's time limit. The node has had its usual time to"
-        " start first, because it may be needed for a quorum."),
+        "As in the row above, but without waiting for the step's time limit. The node first gets"
+        " its usual time to start, because it may be needed for a quorum."),
     Row({Kind.RESTORED}, lambda t: t.stays_unhealthy and t.may_miss_files, _prepare_later,
         "An install step that only moves a link succeeds without the release's files (R76)."),
     Row({Kind.UPGRADED, Kind.BYSTANDER}, lambda t: t.is_beside_turn, _wait,
-        "A pause ends no outage, and the running step may be the passing cause, as with a migration"
-        " that locks a table. Operators are notified, and no further turn begins (R77)."),
+        "A pause would not end the outage, and the running step may be a temporary cause, such as a"
+        " migration that locks a table. Operators are notified, and no further turn begins (R77)."),
 
     # --- pausing ---
     Row({Kind.STEP, Kind.UPGRADED, Kind.BYSTANDER}, lambda _: True, _pause,
-        "Nothing tells what is right, so the failure must not spread until an operator looks."),
+        "No rule knows the right response, so the failure is contained until an operator looks."),
 )
 # fmt: on

@@ -1,13 +1,13 @@
-"""Decides what follows an installation during which the node's process has ended (R66).
+"""Decides whether an installation is complete if the node's process ended during it (R66).
 
-The version alone proves nothing: `git checkout && npm ci` changes it first, and dpkg does so before
-it configures a package. So a step that was cut short is repeated. But many steps end by restarting
-their own process, as the scripts of packages do, and those are complete. The process therefore
-notes how each run of the step has ended.
+Theory of operation: the reported version alone proves nothing. `git checkout && npm ci` changes the
+version first, and dpkg changes it before it configures a package. So an interrupted step is
+repeated. But many steps end by restarting the node's own process, as the scripts of packages do,
+and those steps are complete. The process therefore notes how each run of the step has ended.
 
-It cannot always tell who has stopped it, because an operator's stop arrives as the same signal as
-a restart that the step has requested. Then the step is repeated once. An operator's stop does not
-recur, whereas the step's own request does.
+The process cannot always tell who has stopped it, because an operator's stop arrives as the same
+signal as a restart that the step has requested. In that case, the step is repeated once. An
+operator's stop will not happen again, whereas the step's own request will.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ class Ending(StrEnum):
     """How one run of an install step has ended. The values are stored."""
 
     CRASH = "crash"  # nothing else was noted, as after a kill or a loss of power
-    STOP = "stop"  # it was cut short by a stop that it may itself have caused
+    STOP = "stop"  # the process was told to stop, perhaps by the step itself
     OWN = "own"  # the step has ended or restarted its own process
-    FINISHED = "finished"  # it has succeeded, but the process has ended before it could go on
+    FINISHED = "finished"  # the step has succeeded, but the process ended before it could go on
 
 
 def was_install_completed(
@@ -35,24 +35,31 @@ def was_install_completed(
     *,
     is_running: bool = False,
 ) -> bool | None:
-    """Return False if an interrupted installation must run again, or None if an operator decides.
+    """Return True if an interrupted installation is complete, and False if it must run again.
+
+    None means that the result is unknown, so that an operator must decide.
 
     Args:
         progress: The saved progress of the node's upgrade.
         installed: The version that the node reports now.
         endings: How the runs of this attempt have ended, oldest first. Older releases note none.
         is_running: Whether `installed` is the release of the process that asks, as in an embedded
-            node. Its callback may replace that process unnoticed, which is complete once it has
-            done so twice and the release has started both times.
+            node. The install callback may replace that process without leaving a note. The
+            installation counts as complete if that has happened twice, and the new release has
+            started both times.
     """
-    if _is_known_complete(progress, installed, endings) or _ended_own_process(
-        progress, installed, endings
-    ):
+    if _is_known_complete(progress, installed, endings):
         return True
+    if _ended_own_process(progress, installed, endings):
+        return True
+    # The new version may be in place although the rest of the step never ran, so the version does
+    # not count before the step has been repeated.
     was_repeated = progress.repeated_attempt == progress.attempt  # mutant: R66
     if not (was_repeated and progress.is_installed(installed)):
         return False
-    return True if is_running and not progress.before.is_same_build(progress.version) else None
+    # The running process proves that the new release starts, unless it had that build before.
+    has_started = is_running and not progress.before.is_same_build(progress.version)
+    return True if has_started else None
 
 
 def weigh_answer(
@@ -60,8 +67,9 @@ def weigh_answer(
 ) -> bool | None:
     """Decide like `was_install_completed`, given the `answer` of an agent's `is_done_command`.
 
-    Releases before 0.2.0 never asked that command about an installation, so it may have been
-    written for other steps only. Its answer counts unless the facts contradict it.
+    Releases of peerupgrade before 0.2.0 never asked that command about an installation, so it may
+    have been written for other steps only. Its answer therefore counts only if the facts do not
+    contradict it.
     """
     if _is_known_complete(progress, installed, endings):
         return True
@@ -77,6 +85,7 @@ def _ended_own_process(
     progress: TurnProgress, installed: Version, endings: Sequence[Ending]
 ) -> bool:
     """True if the step has ended its own process, with the new version in place."""
+    # Repeating such a step would only restart the process again.
     is_own = Ending.OWN in endings[-1:]  # mutant: R66 own
     return is_own and progress.is_installed(installed)
 
@@ -84,7 +93,11 @@ def _ended_own_process(
 def _is_known_complete(
     progress: TurnProgress, installed: Version, endings: Sequence[Ending]
 ) -> bool:
-    """True if the step has succeeded, or was repeated only to be stopped again."""
+    """True if the step has succeeded, or if its repetition was stopped, too, without a crash.
+
+    In the second case, the new version must be in place. The stop is then taken to be the step's
+    own.
+    """
     was_repeated = progress.repeated_attempt == progress.attempt
     return Ending.FINISHED in endings[-1:] or (
         was_repeated
@@ -94,4 +107,5 @@ def _is_known_complete(
 
 
 def _ended_without_crash(endings: Sequence[Ending], *, at_least: int) -> bool:
+    """True if there are `at_least` runs or more, and none of them has ended in a crash."""
     return len(endings) >= at_least and Ending.CRASH not in endings

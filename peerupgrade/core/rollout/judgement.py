@@ -1,10 +1,9 @@
 """Checks of values such as error rates, which decide whether this node's upgrade went well.
 
 Theory of operation: from the end of the node's upgrade to the end of the rollout, all checks are
-measured regularly, and the latest samples are judged. The result is a part of the program's health.
-So the rollout takes no further node down before there are enough samples, and the wait before the
-acting version rises does not end either. The rollout's options decide what happens if a number is
-out of bounds.
+measured regularly, and the latest samples are judged. The verdict becomes part of the program's
+health. Until there are enough samples, the rollout therefore takes no further node down, and the
+acting version does not rise. The rollout's options decide what happens if a value is out of bounds.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import TurnState
 from peerupgrade.core.rollout.members import is_work_of
 
-_COMPARED_NODES_MAX = 3  # nodes without the new version that are measured, too
+_COMPARED_NODES_MAX = 3  # how many nodes without the new version are measured for comparison
 
 
 @dataclass(slots=True)
@@ -38,7 +37,7 @@ class Judgement:
     timers: Timers
     others: Callable[[], Collection[str]] = tuple
     _turn: str = ""  # the upgrade that is being judged
-    _call: int = 0
+    _call: int = 0  # numbers the requests for samples, so that late answers are ignored
     _samples: Mapping[str, tuple[Sample, ...]] = field(default_factory=dict)
 
     def reconcile(self, now: float) -> list[Effect]:
@@ -52,20 +51,22 @@ class Judgement:
     def _turn_to_judge(self) -> str:
         """Return the id of this node's upgrade if its checks should be measured now; else "".
 
-        Checks run only if the node was upgraded successfully in the current rollout. They go on
-        until its rollback begins, or a node that has failed them would pass for healthy and have to
-        wait behind the others (R64).
+        Checks run only if the node was upgraded successfully in the current rollout.
         """
         membership, view = self.membership, self.membership.view
         if view is None or not view.verified or view.record is None:
             return self._turn
-        # The report that the upgrade has ended must already say that the node is being judged.
+        # This reads the newest progress, even if it is not on disk yet. The report that the turn
+        # has ended must already say that the node is being judged, or the master would take it for
+        # healthy.
         # mutant: CHECK late
         rollout, progress = view.record.rollout, membership.disk.newest.turn_progress
         if rollout is None or progress is None or progress.state is not TurnState.ENDED:
             return ""
         name = membership.config.id
         if not rollout.phase.is_careful or name in rollout.rolling_back:
+            # In a rollback, the checks go on until this node's own rollback turn begins. Otherwise
+            # a node that has failed them would pass for healthy, and wait behind the others (R64).
             return self._turn if self._turn == progress.turn else ""  # mutant: R64 checks
         if name in rollout.skipped:
             return ""
@@ -83,9 +84,11 @@ class Judgement:
         """Add the samples of the latest request, and update the program's health from them."""
         if call != self._call or not self._turn:
             return []
+        # Twice the required number of samples is kept, so that enough are left after a failed
+        # measurement.
         self._samples = {
             check.name: (*self._samples.get(check.name, ()), samples[check.name])[
-                -2 * check.samples :  # so that a single failed measurement changes nothing
+                -2 * check.samples :
             ]
             for check in self.checks
         }

@@ -1,4 +1,14 @@
-"""Members of a rollout: which are upgraded, pending or rolled back, and in which order."""
+"""Classifies the members of a rollout: pending, in their turn, upgraded, or rolled back.
+
+Theory of operation: the rollout keeps no list of the members that are done. These functions work
+that out from what each member reports: its installed version, and the progress of its latest turn.
+The ids of rollouts and turns sort by time (`parse_id`), so a turn belongs to a rollout if its id is
+the higher one.
+
+A cluster can have thousands of members, so most rules classify a single member, and `groups` caches
+the results. The cache key is the record without its turns, which is why the members in their turn
+are subtracted afterwards.
+"""
 
 from __future__ import annotations
 
@@ -57,7 +67,7 @@ def takes_part(member: Member) -> bool:
 
 
 def are_all_ephemeral(members: Collection[Member]) -> bool:
-    """True if there are such members, and no rollout may take any of them down."""
+    """True if there is at least one member, and all are ephemeral, so that none gets a turn."""
     return bool(members) and not any(map(takes_part, members))
 
 
@@ -70,6 +80,7 @@ def rollout_names(snapshot: Snapshot) -> frozenset[str]:
 
 
 def _is_listed(member: Member) -> bool:
+    """True if a member takes part in rollouts, or has had a turn although it is ephemeral."""
     return takes_part(member) or member.turn_progress is not None
 
 
@@ -87,11 +98,12 @@ def _rank(member: Member, master: str, strategy: Strategy) -> _Rank:
     texts, then members without the label. Finally, older versions come first, and the zone breaks
     ties.
     """
-    last, first = is_last(member), member.zone if strategy.one_zone else ""
+    last, zone = is_last(member), member.zone if strategy.one_zone else ""
     value = member.labels.get(strategy.order_by) if strategy.order_by else ""
-    late = member.id == master and not last
-    chosen = (value is None, _number(value or ""), natural_key(value or ""))
-    return (last, late, natural_key(first), chosen, member.installed.key, natural_key(member.zone))
+    is_master = member.id == master and not last
+    by_label = (value is None, _number(value or ""), natural_key(value or ""))
+    by_version = member.installed.key
+    return (last, is_master, natural_key(zone), by_label, by_version, natural_key(member.zone))
 
 
 def _number(text: str) -> float:
@@ -139,16 +151,19 @@ def _queue_position(record: RolloutRecord, member: Member) -> tuple[Any, ...] | 
     is_left_out = member.id in rollout.skipped_set and not rolls_back_alone
     if is_left_out or not needs_turn(record, rollout, member):
         return None
-    if rollout.phase is RolloutPhase.ROLLING_BACK:  # in reverse order
+    if rollout.phase is RolloutPhase.ROLLING_BACK:
+        # The latest upgrade is undone first, and the master's own comes last. Members that are
+        # older than the good release follow after that, because they do not have the bad one.
         is_behind = member.installed < good_release(record, rollout)
         return is_behind, member.id == record.master, upgrade_number(rollout, member)
+    # A member with a rejected release may be broken without showing it, so it gets the fix early.
     # mutant: R64 rejected
     is_suspect = has_rejected_release(record, member) and not is_last(member)
     return not rolls_back_alone, not is_suspect, _rank(member, record.master, rollout.strategy)
 
 
 def has_rejected_release(record: RolloutRecord, member: Member) -> bool:
-    """True if an upgrade finds the member with a release that was given up.
+    """True if the rollout is an upgrade, and the member still has a rejected release.
 
     Its program may be broken although it counts as healthy, because checks end with their rollout.
     """
@@ -180,14 +195,15 @@ def is_rolling_back(rollout: Rollout, member: Member) -> bool:
 
 
 def goes_back(rollout: Rollout, member: Member) -> bool:
-    """True if the rollout takes a release away from this member, in a rollback or a downgrade."""
+    """True if the rollout returns this member to an older release, in a rollback or a downgrade."""
     return rollout.kind is RolloutKind.DOWNGRADE or is_rolling_back(rollout, member)
 
 
 def awaiting_repair(snapshot: Snapshot) -> frozenset[str]:
-    """Return the members that serve nobody, and have yet to get their first turn on the way back.
+    """Return the members that serve nobody, and still wait for their first rollback turn.
 
-    While there are any, the bad release may be the reason why the good one does not work (R64).
+    While there are any, the bad release on them may be the reason why the good release does not
+    work elsewhere (R64).
     """
     names = _names_where(snapshot, _awaits_repair)
     return names and names & pending_names(snapshot)
@@ -198,7 +214,7 @@ def _awaits_repair(record: RolloutRecord, member: Member) -> bool:
 
 
 def awaits_first_rollback_turn(record: RolloutRecord, member: Member) -> bool:
-    """True if the member is on the way back, and has not had a turn for that yet."""
+    """True if a rollback or a downgrade applies to the member, and has not given it a turn yet."""
     rollout, progress = record.rollout, member.turn_progress
     was_tried = progress is not None and progress.is_restoring and _began_during(rollout, progress)
     return goes_back(rollout, member) and not was_tried
@@ -208,11 +224,13 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     """True if the rollout has yet to install its version on this member, or to roll it back.
 
     For a task, such as a restart, it is true until the task has begun on the member, and again if
-    the task was given up there.
+    the task was abandoned there.
     """
     if is_rolling_back(rollout, member):
+        # A rollback is never started this late, but a member may since have restored a raise that
+        # the store had lost. A node could then no longer serve with the older release.
         if is_too_late(record, rollout):  # mutant: return behind
-            return False  # a member has restored a raise that the store had lost
+            return False
         is_back = runs_good_release(record, rollout, member)
         return _is_listed(member) and (not is_back or needs_second_turn(rollout, member))
     if not takes_part(member):
@@ -220,6 +238,8 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
     match rollout.kind:
         case RolloutKind.RESTART | RolloutKind.TASK:
             has_begun = _began_during(rollout, member.turn_progress)
+            # A member's own report looks the same whether it has completed or abandoned the task,
+            # so the rollout keeps a list of the latter.
             return not has_begun or member.id in rollout.task_given_up  # mutant: task given up
         case RolloutKind.DOWNGRADE:
             may_serve = rollout.phase is RolloutPhase.PREPARING or rollout.version >= record.acting
@@ -232,23 +252,28 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
 
 
 def needs_second_turn(rollout: Rollout, member: Member) -> bool:
-    """True if a member went back without its prepare step, and has not come up since (R76)."""
+    """True if a member was rolled back without preparing, and has not come up since (R76)."""
     progress = member.turn_progress
+    # The files of the release may be gone. A second turn runs the prepare step to get them back.
     # mutant: R76 second
     return progress is not None and progress.needs_second_turn and _began_during(rollout, progress)
 
 
 def lacks_release(member: Member, version: Version) -> bool:
-    """True if a member has an older version, or its installation of this one was given up (R66)."""
+    """True if a member has an older version, or only a partial install of this one (R66)."""
     progress = member.turn_progress
+    # An installer may change the reported version first. Going by the version alone, a second
+    # rollout would pass over a member whose installation has failed.
     is_partial = progress is not None and progress.partly_installed  # mutant: R66 again
     return not member.installed.satisfies(version) or (is_partial and member.installed == version)
 
 
 def runs_good_release(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
-    """True if a member has exactly the build that a rollback leads to, and all of it (R40)."""
+    """True if a member has a complete install of the very build that a rollback leads to (R40)."""
     is_partial = member.turn_progress is not None and member.turn_progress.partly_installed
     good = release_to_restore(record, rollout, version_before(rollout, member) or member.installed)
+    # It is not enough that the member lacks the new release. A failed installation can leave the
+    # old version number on files that have changed.
     return not is_partial and member.installed.is_same_build(good)  # mutant: R40 all
 
 
@@ -257,6 +282,7 @@ def upgrade_number(rollout: Rollout, member: Member) -> tuple[int, ...]:
     progress = member.turn_progress
     if progress is None or not is_work_of(rollout, progress):
         return ()
+    # The numbers are negated, so that a rollback undoes the upgrades in reverse order.
     return tuple(-number for number in parse_id(progress.turn))  # mutant: turn order
 
 
@@ -268,11 +294,12 @@ def is_work_of(rollout: Rollout, progress: TurnProgress | None) -> bool:
 
 
 def _began_during(rollout: Rollout, progress: TurnProgress | None) -> bool:
+    """True if the turn that `progress` belongs to was given after this rollout had started."""
     return progress is not None and parse_id(progress.turn) > parse_id(rollout.id)
 
 
 def _is_inherited(rollout: Rollout, progress: TurnProgress) -> bool:
-    """True for an upgrade by the aborted rollout that this one continues."""
+    """True if the turn was an upgrade in the aborted rollout that this rollout continues."""
     if not rollout.continues or progress.is_restoring or progress.partly_installed:
         return False
     return parse_id(progress.turn) > parse_id(rollout.continues)
@@ -281,7 +308,7 @@ def _is_inherited(rollout: Rollout, progress: TurnProgress) -> bool:
 def version_before(rollout: Rollout, member: Member) -> Version | None:
     """Return the version that the member had before this rollout; None if it was not upgraded.
 
-    If the member's rollback was given up, the result is the version that the rollback was meant to
+    If the member's rollback was abandoned, the result is the version that the rollback was meant to
     restore.
     """
     progress = member.turn_progress
@@ -294,9 +321,8 @@ def version_replaced(rollout: Rollout, progress: TurnProgress) -> Version | None
         return None
     if progress.is_restoring:
         return progress.version
-    was_upgraded = progress.version.is_same_build(
-        rollout.version
-    ) and not progress.before.satisfies(progress.version)
+    is_for_rollout = progress.version.is_same_build(rollout.version)
+    was_upgraded = is_for_rollout and not progress.before.satisfies(progress.version)
     return progress.before if was_upgraded else None
 
 
@@ -394,6 +420,8 @@ def failed_after_upgrade(
     troubled = groups.names_where(snapshot, is_unhealthy).union(failed, disturbed)
     if not troubled:
         return []
+    # Only upgraded members count. One that is unhealthy with its old release may have been so
+    # before the rollout; `bystanders` judges those.
     blamed = upgraded_names(snapshot)  # mutant: health blame
     failures = []
     for member in groups.by_name(snapshot, troubled.intersection(blamed)):

@@ -65,16 +65,20 @@ class NodePreparation:
     def _own_order(self) -> Turn | None:
         """Return an order for the release that this node's turn waits for, if any."""
         work = self.membership.disk.saved.turn_progress
+        # A node that starts a rollback within its turn gets no order to prepare from the master, so
+        # it gives itself one. Without that, its turn would wait for a step that never runs.
         if work is None or state_of(work).phase is not Phase.PREPARING:  # mutant: R76 own
             return None
         return Turn(work.turn, self.membership.config.id, work.version, 0, work.attempt)
 
     def _may_skip(self, rollout: Rollout, order: Turn) -> bool:
-        """True if the master's order is for a release that this node can simply go back to."""
+        """True if the node can answer the master's order without running its prepare step."""
         if rollout.phase is RolloutPhase.ROLLING_BACK:
+            # A prepare step that clears its folder first could delete the only copy.
             return self.has_had(order.version)  # mutant: R76 first
-        # After a complete upgrade, the release may have been cleaned away long ago. So a working
-        # program is not stopped for it unseen (R45), and a mistyped version must not pass either.
+        # A downgrade follows a complete upgrade, so the older release may have been deleted long
+        # ago, and the version may be mistyped. The step is therefore skipped only for the node's
+        # previous release, and only if its program is down anyway (R45).
         last = self.membership.disk.saved.turn_progress
         is_previous = last is not None and last.before == order.version
         return rollout.kind is RolloutKind.DOWNGRADE and is_previous and self.is_down
@@ -89,10 +93,15 @@ class NodePreparation:
         return fails_probes(self.membership.health) or bool(self.membership.process.failed)
 
     def has_had(self, version: Version) -> bool:
-        """True if this node has run a release, by its last upgrade or by its oldest admission."""
+        """True if this node has run a release before, as far as its disk shows.
+
+        The evidence is the release that its last turn replaced. Any release between the oldest with
+        which it was admitted and the installed one counts, too, unless that turn has skipped it.
+        """
         state = self.membership.disk.newest
         last, oldest = state.turn_progress, state.oldest_release
-        if last is not None and last.before <= version:  # an older one has jumped over it
+        # If the last turn began below `version`, the node has jumped over that release.
+        if last is not None and last.before <= version:
             return last.before == version
         return oldest is not None and oldest <= version <= self.membership.config.installed
 
@@ -109,7 +118,8 @@ class NodePreparation:
             return []
         self.running, note = None, short_note(note)
         state = TurnState.ENDED if outcome is StepOutcome.DONE else TurnState.FAILED
-        # A step that was withdrawn says nothing about the source of releases.
+        # A step that fails because its order was withdrawn says nothing about the source of
+        # releases. Reporting that failure would make the release look unavailable.
         is_withdrawn = state is TurnState.FAILED and self._is_stopping
         result = replace(order.progress, state=state, note=note)
         self.membership.preparation = None if is_withdrawn else result  # mutant: R76 withdrawn

@@ -36,7 +36,8 @@ from peerupgrade.core.rollout.turn_table import FACTS_CHANGED, Action, transitio
 from peerupgrade.core.rollout.turns import short_note, step_event
 
 _RETRY = Backoff(5.0, 300.0)
-# A restarted store is verified sooner, unless a member is dead. A short outage changes nothing.
+# How long a node in its turn waits for the store before it goes on alone (R83). That is enough for
+# a short outage, and for a restarted store to be verified unless a member is dead.
 _STORE_WAIT_S = 10.0
 _REVERSING_MOVES = (moves.roll_back, moves.undo, moves.undo_stopped)
 
@@ -68,7 +69,8 @@ class NodeUpgrade:
             return []
         self._watch_store(now)
         is_informed = self._is_turn_known and membership.registered
-        # A step begins only once it is on disk.
+        # A step begins only once it is on disk. Otherwise the next process, after a crash, would
+        # not know that the step may have run.
         if membership.saving or not (is_informed or self._is_cut_off(now)):  # mutant: turn disk
             return []
         return self._follow_table(now, FACTS_CHANGED, progress)
@@ -102,7 +104,10 @@ class NodeUpgrade:
         return [event, *self._follow_table(now, outcome, progress)]
 
     def _with_verdict(self, progress: TurnProgress, outcome: StepOutcome) -> TurnProgress:
-        """Return the progress with what its verify step has shown."""
+        """Return the progress with the result of its verify step.
+
+        A successful verify step is what shows that an installation is complete.
+        """
         if outcome is StepOutcome.FAILED:
             return replace(progress, verify_failure=progress.note or "it has failed")
         if outcome is not StepOutcome.DONE:
@@ -113,7 +118,11 @@ class NodeUpgrade:
         return replace(progress, verify_failure="")
 
     def _read_turn(self) -> None:
-        """Remember this node's turn from a verified store, or until then from its disk."""
+        """Remember this node's turn as a verified store has it.
+
+        Until the node has read a verified store, the record on its disk is used. An unverified
+        store is ignored, because it may have lost the turn.
+        """
         view, record = self.membership.view, self.membership.persisted_state.record
         if view is not None and view.verified:
             self._is_turn_known, record = True, view.record
@@ -123,6 +132,7 @@ class NodeUpgrade:
         self._turn = rollout.turn_of(self.membership.config.id) if rollout is not None else None
 
     def _watch_store(self, now: float) -> None:
+        """Note since when the node has been without a working, verified store."""
         view = self.membership.view
         if view is not None and view.verified and self.membership.store_failed_s is None:
             self._lacks_store_since_s = None
@@ -130,8 +140,10 @@ class NodeUpgrade:
             self._lacks_store_since_s = now
 
     def _is_cut_off(self, now: float) -> bool:
-        """True if the node has waited for its store long enough, and may go on without (R83)."""
+        """True if the node has waited long enough for the store, and may go on alone (R83)."""
         since_s = self._lacks_store_since_s
+        # Without this limit, a drained node would stay out of service for as long as the store is
+        # down.
         has_waited = since_s is not None and now >= since_s + _STORE_WAIT_S  # mutant: R83
         return has_waited and self.membership.may_finish_turn_alone
 
@@ -157,6 +169,8 @@ class NodeUpgrade:
         following = row.then(facts)
         was_returning = progress is not None and progress.step is TurnStep.RETURN
         if was_returning and following.step is TurnStep.LEAVE:
+            # The node has asked to be admitted, and now has to install another release. A late
+            # answer to that request would let it serve during the installation.
             Session(self.membership).stay_away()  # mutant: R40 late
         if row.then in (moves.begin, moves.catch_up, moves.follow_order):
             return [_turn_event(following), *self._save(following)]
@@ -170,6 +184,8 @@ class NodeUpgrade:
             case Action.WAIT:
                 return []
             case Action.RUN_STEP:
+                # If an earlier process has begun the step, it may have run already. It is then only
+                # checked, because running it twice could do harm.
                 # mutant: turn check
                 self.running = TurnStepOrder(facts.progress, check_only=not facts.has_begun_here)
                 self._attempt = replace(attempt, interrupts=interrupts, ends_wait=False)
@@ -186,7 +202,8 @@ class NodeUpgrade:
             case Action.LEAVE:
                 return Session(self.membership).set_away(facts.now, True, DRAINED)
             case Action.ASK_TO_RETURN:
-                # The store would give the same answer until the record or the release changes.
+                # The node asks only once for each record and release, because the store would give
+                # the same answer until one of them changes.
                 self._attempt = replace(attempt, returns_as=(facts.record, facts.installed))
                 has_asked = self._attempt == attempt
                 return [] if has_asked else Session(self.membership).set_away(facts.now, False)
@@ -209,6 +226,8 @@ class NodeUpgrade:
 
     def _save(self, progress: TurnProgress) -> list[Effect]:
         is_running = progress.state is TurnState.RUNNING
+        # The flag is saved before the install step runs, because a crash would leave no chance to
+        # set it. The verify step clears it.
         if is_running and progress.step is TurnStep.INSTALL:
             progress = replace(progress, partly_installed=self.membership.config.installs)
         self._attempt = Attempt(attempt_key(progress))
@@ -218,6 +237,7 @@ class NodeUpgrade:
 
 
 def _turn_event(progress: TurnProgress) -> Emit:
+    """Return the log event for the beginning of a turn."""
     if progress.kind.keeps_version:
         task = progress.task
         return Emit(EventName.TURN, task, f"Running the task {task!r} on this node.")
@@ -231,5 +251,6 @@ def _turn_event(progress: TurnProgress) -> Emit:
 
 
 def _reversal_event(progress: TurnProgress) -> Emit:
+    """Return the log event for a node that starts to roll back in the middle of its turn."""
     back = f"back from {progress.before} to {progress.version}"
     return Emit(EventName.TURN, back, f"Rolling this node {back}.")

@@ -1,7 +1,8 @@
-"""Keeps advice to the commands that would be accepted now.
+"""Removes from advice the commands that the cluster would refuse now (R79).
 
-Theory of operation: each advised command is put to the very rule that decides about it when an
-operator gives it, so advice and refusals cannot disagree.
+Theory of operation: a remedy (`Way`) that names a command is checked by passing that command to
+`apply_command`, without sending the result to the store. The same code decides when an operator
+gives the command, so advice and refusals cannot disagree.
 """
 
 from __future__ import annotations
@@ -62,7 +63,11 @@ _CHANGES: dict[str, tuple[str, object]] = {
 
 
 def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | None:
-    """Return the command that a way has for its first node; None if other rules decide on it."""
+    """Return the command that a remedy stands for, applied to the first of its nodes.
+
+    The result is None if `apply_command` does not handle the remedy, or if it names no valid
+    version.
+    """
     node, now, first = "".join(way.nodes[:1]), "--now" in way.arguments, "".join(way.arguments[:1])
     if way.act in (Act.ROLLBACK, Act.ROLL_OUT, Act.DOWNGRADE):
         version = format_version(scheme, first) if first != A_WORKING_RELEASE else None
@@ -90,18 +95,19 @@ def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | Non
 
 
 class Offers:
-    """Decides which ways may be offered in one state of the cluster."""
+    """Decides which remedies may be offered in one state of the cluster."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        self._offered = cache(self._offer)  # many blockers name the same way
+        self._offered = cache(self._offer)  # many blockers name the same remedy
         self._answers: defaultdict[object, list[bool]] = defaultdict(list)
 
     def of(self, ways: Iterable[Way], kind: str = "") -> Ways:
-        """Return the ways that are open now, with the version of a rollback named.
+        """Return the remedies that are possible now, with the version of each rollback filled in.
 
-        Asking a rule can take time for each member. So once many blockers of one `kind` have had a
-        command checked for their nodes, the further ones get the last answer.
+        Checking one command can take time in proportion to the number of members. So a command is
+        checked only for the first few nodes with a blocker of one `kind`. Further nodes get the
+        last answer.
         """
         offered = []
         for way in ways:
@@ -114,8 +120,11 @@ class Offers:
         return tuple(dict.fromkeys(filter(None, offered)))
 
     def _offer(self, way: Way) -> Way | None:
+        """Return the remedy as it should be shown, or None if it must not be offered."""
         snapshot = self._snapshot
-        if way.words and not snapshot.verified:  # a repair is possible, but no command after it
+        # A remedy with `words` is not a command, so it is possible even with an unverified store.
+        # The commands that should follow it may not be.
+        if way.words and not snapshot.verified:
             return replace(way, then=tuple(takewhile(self._offered, way.then)))
         if way.words or snapshot.record is None:
             return way
@@ -127,24 +136,33 @@ class Offers:
             and not way.condition
             and _would_leave_partial_install(snapshot, way)
         ):
+            # Interrupting the repair of a partial install could put that install into service.
             return None  # mutant: R80 half
         if not is_formed(snapshot):
             return _accepted(snapshot, way, snapshot.record.scheme)
         completed = _with_version(snapshot, way)
         if completed and completed.act == Act.ROLLBACK and _target_fails(snapshot, completed):
+            # The older release is failing, too. Only the operator can tell whether it would work
+            # again, so the advice states that condition.
             completed = completed.only(If.OLDER_WORKS)  # mutant: R80 target
         return completed and _accepted(snapshot, completed, snapshot.record.scheme)
 
 
 def _with_version(snapshot: FormedSnapshot, way: Way) -> Way | None:
-    """Name the version of a rollback. A cluster of containers gets releases from its platform."""
+    """Fill in the version of a rollback; return None if the remedy is not possible.
+
+    If all members are ephemeral, a rollout or a rollback becomes advice to use the platform that
+    runs their containers.
+    """
     goes_back = way.act == Act.ROLLBACK and all(word.startswith("--") for word in way.arguments)
     if not goes_back and (way.act, way.arguments) != (Act.ROLL_OUT, (A_WORKING_RELEASE,)):
         return way
     record, on_platform = snapshot.record, are_all_ephemeral(snapshot.members.values())
     if not goes_back:
+        if on_platform:
+            return DEPLOY_FIX
         can_begin = snapshot.members and not (record.rollout or record.downgrade)
-        return DEPLOY_FIX if on_platform else way if can_begin else None
+        return way if can_begin else None
     if (target := rollback_target(snapshot)) is None:
         return None
     if on_platform and target >= record.acting:
@@ -153,18 +171,24 @@ def _with_version(snapshot: FormedSnapshot, way: Way) -> Way | None:
 
 
 def _target_fails(snapshot: FormedSnapshot, rollback: Way) -> bool:
-    """True if the release fails at which a rollback would end."""
+    """True if the release at which this rollback would end is failing on some members."""
     release = format_version(snapshot.record.scheme, rollback.arguments[0])
     goes_further = any(way.act == Act.ROLLBACK for way in rollback.then)
     return not goes_further and bool(failing_with_older(snapshot, release))
 
 
 def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
+    """Return the remedy if its command would be accepted now, and None if it would be refused.
+
+    For a rollback that only a running rollout prevents, the result is the advice to abort that
+    rollout first.
+    """
     command = command_of(way, scheme, "")
     try:
         if command is not None:
+            # This is a dry run: the request is discarded, and only a refusal matters.
             commands.apply_command(snapshot, command)  # mutant: R79
-    except Refusal as refused:  # a rollback may be open once the rollout was aborted
+    except Refusal as refused:
         detours = (other for other in refused.ways if other.act == Act.ABORT)
         acting = snapshot.record.acting if snapshot.record is not None else None
         newest = max(filter(None, (highest_installed(snapshot), acting)), default=None)
@@ -177,7 +201,7 @@ def _accepted(snapshot: Snapshot, way: Way, scheme: str) -> Way | None:
 
 
 def _would_leave_partial_install(snapshot: Snapshot, way: Way) -> bool:
-    """True if a way interrupts a node that is replacing half a release, which would then serve."""
+    """True if a remedy would interrupt a node while it replaces a partial install."""
     names = way.nodes or names_in_turn(snapshot)
     turns = (snapshot.members[name].turn_progress for name in names if name in snapshot.members)
     replacing = (turn for turn in turns if turn and (turn.is_undoing or turn.replaces_half))

@@ -1,4 +1,10 @@
-"""Chooses which members a rollout upgrades next."""
+"""Chooses which members a rollout upgrades next.
+
+Theory of operation: the choice has three parts. `_most_urgent_first` sorts the pending members,
+with repairs at the front. `_candidates` drops those that must not be taken down now, for example
+because their health is unclear. `next_members` then takes as many from the front as the budget
+allows.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +83,7 @@ def _next_members(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[M
         return []
     record = snapshot.record
     known, budget = down_and_budget(snapshot, first, liveness)
+    # The store checks the budget, too, but it does not know which members are unreachable.
     if len(known) >= budget:  # mutant: R29v
         return []
     batch, down = [first], {*known, first.id}
@@ -91,7 +98,11 @@ def _next_members(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> list[M
 def interchangeable_members(
     snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
 ) -> list[Member]:
-    """Return the member that would get a slot now, and all that the rules treat in the same way."""
+    """Return the member that would get a slot now, and the others that could take its place.
+
+    These are the candidates to which the budget and the label `upgrade=last` apply in the same way.
+    The result is empty if no member would get a slot.
+    """
     record = snapshot.record
     for first in next_members(snapshot, now_ms, liveness)[:1]:
         down = members_down_in_store(snapshot) | {first.id}
@@ -158,15 +169,22 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
     record = snapshot.record
     if record.rollout.phase is RolloutPhase.ABORTED:
         return
-    # No rollout removes the release that converts the data back, but one may correct it (R89).
+    # While data is converted back, only the newer release can do that work (R89). So no turn may
+    # install an older release yet, but a turn may install a fix of the newer one.
     floor = max(record.floor, record.converting_back_from or record.floor)  # mutant: R89 turn
     rollout = record.rollout
+    # No member is taken down before all have prepared, so that a release which one of them cannot
+    # get costs no service.
     # mutant: S25
     upgrades_allowed = _may_upgrade_now(snapshot, now_ms) and not due_to_prepare(snapshot, liveness)
     silent = filter(None, map(rollout.turn_of, liveness.verdicts.keys() - rollout.skipped_set))
+    # An embedded node whose release crashes at its start cannot report a failure. Its silence has
+    # to stop the rollout, or the release would spread to the next nodes.
     # mutant: R77 silent
     if any(is_lost_in_restart(snapshot.members.get(turn.node), turn, liveness) for turn in silent):
         upgrades_allowed = False
+    # The store would refuse the slot of a member in maintenance. Choosing that member would stall
+    # the rollout, although others could go.
     in_maintenance = names_in_maintenance(snapshot)  # mutant: turn maintenance
     up = (  # mutant: R37 turn
         member
@@ -176,13 +194,16 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
         and is_available(record, member, liveness)
         and _has_target_release(record, member)
         and not _may_yet_recover(snapshot, member, now_ms, liveness)
-        # Not before a withdrawn probation has ended (R37).
+        # A release below the floor would not be admitted. After a withdrawn probation, the floor
+        # stays up until every node has turned the new behaviour off (R37).
         and target_version(record, rollout, member) >= floor
         and (is_rolling_back(rollout, member) or _can_be_upgraded(record, member, now_ms))
     )
     first = next(up, None)
     if first is None:
         return
+    # `_next_members` only keeps these members out of a batch. They must also wait for the turns
+    # that are running already.
     # mutant: turn last
     if _goes_alone(record, first) and blocking_turns(snapshot, first, liveness):
         return
@@ -192,6 +213,8 @@ def _candidates(snapshot: Snapshot, now_ms: int, liveness: Liveness) -> Iterator
 
 
 def _has_target_release(record: RolloutRecord, member: Member) -> bool:
+    """True unless the member is to be rolled back to a release that it may not be able to get."""
+    # Taking such a member down could leave it without any release that works.
     return not may_lack_release(record, member)  # mutant: R76
 
 
@@ -200,11 +223,13 @@ def _may_yet_recover(
 ) -> bool:
     """True if it is too early for a second turn, whose prepare step could delete the release.
 
-    The member may have failed only because of the bad release on the nodes that have followed it.
+    The member may have failed only because other nodes still had the bad release.
     """
     rollout = snapshot.record.rollout
     if not needs_second_turn(rollout, member):
         return False
+    # So it is given time until the other turns have ended, and programs have had a chance to
+    # recover.
     # mutant: R76 recover
     return bool(running_turns(snapshot, liveness)) or now_ms < settles_at_ms(rollout)
 
@@ -218,7 +243,7 @@ def _is_in_open_zone(snapshot: RolloutSnapshot, member: Member, liveness: Livene
 
 
 def _would_overtake(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
-    """True if a member has the label `upgrade=last`, and another that is up was passed over."""
+    """True if a member is labelled `upgrade=last`, and an available one still waits before it."""
     record = snapshot.record
     if not is_last(member) or is_rolling_back(record.rollout, member):
         return False
@@ -236,9 +261,12 @@ def _most_urgent_first(
     """
     rollout = snapshot.record.rollout
     if rollout.phase is RolloutPhase.ROLLING_BACK and rollout.pause is None:
+        # In the normal order, the rollback could stop the only working copy, and leave the broken
+        # one for last.
         # mutant: R64 back
         ranks = [groups.names_where(snapshot, test) for test in (is_broken, is_in_doubt)]
-        # A node that has just failed with the good release must not get the next turn, too.
+        # A node that has just failed with the good release counts as broken, too. It must not get
+        # turn after turn while other nodes still wait for their first.
         ranks.insert(0, next_repairs(snapshot, liveness))  # mutant: R64 loop
         # A member that is too old to operate uses up the budget until it has had its turn.
         ranks.append(
@@ -253,7 +281,10 @@ def _most_urgent_first(
 
 
 def _by_rank(snapshot: Snapshot, *ranks: frozenset[str]) -> Iterator[Member]:
-    """Yield the waiting members of each set in turn, in the rollout's normal order."""
+    """Yield the pending members of the first set, then those of the second, and so on.
+
+    Each member is yielded once. Within a set, the rollout's normal order applies.
+    """
     left = pending_names(snapshot)
     for rank in filter(None, ranks):
         names = rank & left
@@ -277,6 +308,8 @@ def _can_be_upgraded(record: RolloutRecord, member: Member, now_ms: int) -> bool
     if has_rejected_release(record, member):
         return True
     does_not_recover = is_unhealthy(member) and now_ms >= recovers_until_ms(member)
+    # A program whose health is in doubt may still recover. If it were upgraded now, a failure that
+    # it had before would be blamed on the new release.
     # mutant: health before
     return not is_in_doubt(member) or does_not_recover or needs_release(record, member)
 
@@ -289,9 +322,14 @@ def _may_upgrade_now(snapshot: RolloutSnapshot, now_ms: int) -> bool:
         return False
     if not _takes_nodes_down(record, rollout) or failed_bystanders(snapshot):
         return False
+    # A bad release must get the time to show itself before the next node is taken down. An upgraded
+    # member that fails stops further turns at once, even before the failure has lasted long enough
+    # to pause the rollout.
     # mutant: turn soak, turn unhealthy
     waits = now_ms < soaks_until_ms(snapshot) or bool(failed_after_upgrade(snapshot))
-    # Nodes of a downgrade cannot prove the older release while the newer one breaks others (R64).
+    # In a downgrade, the older release may fail only because broken nodes still have the newer one.
+    # Waiting would then prolong the outage (R64), so only a member that the downgrade has left
+    # broken still delays it.
     if waits and rollout.kind is RolloutKind.DOWNGRADE and awaiting_repair(snapshot):
         waits = not broken_by_rollout(snapshot)
     return not waits and now_ms >= may_begin_at_ms(record, rollout, now_ms)
@@ -320,8 +358,12 @@ def _takes_nodes_down(record: ClusterRecord, rollout: Rollout) -> bool:
 
 
 def should_hand_over(snapshot: Snapshot, now_ms: int, liveness: Liveness = ALL_ALIVE) -> bool:
-    """True if the master is next to be upgraded, and another member can take over its role."""
+    """True if the master is next to be upgraded, and another member can take over its role.
+
+    Without the handover, the master would take down the very node that has to watch the turn.
+    """
     record, members = snapshot.record, next_members(snapshot, now_ms, liveness)
+    # No turn is given while the store is unverified, so there is no need to hand over then.
     if record is None or not members or not snapshot.verified:  # mutant: turn handover
         return False
     return members[0].id == record.master and any(

@@ -7,12 +7,12 @@ part of the rollout until the member has prepared; a failed one stays there for 
 
     give order -> (the member prepares) -> remove order
 
-Members without a prepare step are not waited for. Those that are down are waited for only before
-a downgrade lowers the acting version.
+The rollout does not wait for members without a prepare step. It waits for members that are down
+only before a downgrade lowers the acting version, or if it does nothing but prepare.
 
-In a rollback, no member waits for another, because that should end an incident as fast as possible.
+A rollback should end an incident as fast as possible, so no member waits for another to prepare.
 The master holds back only a member that has never had the good release, until it has prepared that
-(R76). The others do not prepare at all; see `node_preparation`.
+release (R76). The others do not prepare at all; see `node_preparation`.
 """
 
 from __future__ import annotations
@@ -51,9 +51,12 @@ def has_prepared(rollout: Rollout, member: Member, version: Version | None = Non
     last = member.preparation
     if not member.prepares:
         return True
+    # A step that has failed is over, too, but it has not got the release.
     if last is None or last.state is not TurnState.ENDED:  # mutant: S25f
         return False
     version = version or rollout.version
+    # A preparation counts only within its own rollout. The node's last result may be from an
+    # earlier one, and says nothing about what is on the disk now.
     # mutant: S25o
     return parse_id(last.turn) > parse_id(rollout.id) and last.version == version
 
@@ -70,20 +73,23 @@ def _must_prepare(record: RolloutRecord, member: Member) -> bool:
     if rollout.phase is RolloutPhase.ROLLING_BACK:
         good, last = target_version(record, rollout, member), member.preparation
         has_failed = last and last.state is TurnState.FAILED and last.version == good
-        is_settled = has_failed and not may_lack_release(record, member)
-        return not (is_settled or has_prepared(rollout, member, good))
+        # After a failure, the step is not repeated on a member that may be rolled back anyway.
+        may_go_anyway = has_failed and not may_lack_release(record, member)
+        return not (may_go_anyway or has_prepared(rollout, member, good))
     if rollout.kind.keeps_versions or is_rolling_back(rollout, member):
         return False
     return not has_prepared(rollout, member)
 
 
 def may_lack_release(record: RolloutRecord, member: Member) -> bool:
-    """True if a member must not go back yet, as nothing shows that it has the release (R76)."""
+    """True if a member's rollback must wait, as nothing shows that it has the release (R76)."""
     rollout, work, last = record.rollout, member.turn_progress, member.preparation
     if rollout.phase is not RolloutPhase.ROLLING_BACK:
         return False
     good = target_version(record, rollout, member)
     tried = last if last is not None and last.version == good else None
+    # A member that has run the release most likely still has it. Its rollback must not depend on
+    # the source of releases, which may be gone.
     # mutant: R76 had
     has_had = (work and work.before == good) or (tried and tried.has_had)
     # Only a broken program has nothing to lose if its prepare step has failed.
@@ -92,7 +98,7 @@ def may_lack_release(record: RolloutRecord, member: Member) -> bool:
 
 
 def is_rollback_stuck(snapshot: RolloutSnapshot, failed: Collection[Turn]) -> bool:
-    """True if a rollback can do nothing more, because of the orders to prepare that have failed."""
+    """True if a rollback can do nothing more, because the remaining members failed to prepare."""
     record = snapshot.record
     if record.rollout.turns or len(failed) < len(record.rollout.preparing):
         return False
@@ -109,6 +115,8 @@ def due_to_prepare(snapshot: RolloutSnapshot, liveness: Liveness) -> frozenset[s
 
 
 def _is_up(record: ClusterRecord, member: Member) -> bool:
+    # A member whose release is below the acting version cannot confirm that version until it is
+    # upgraded. If it counted as down, it would never get its turn.
     return not is_unconfirmed(record, member) or needs_release(record, member)  # mutant: R31t
 
 

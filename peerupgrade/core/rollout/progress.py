@@ -111,6 +111,7 @@ def rollout_states(snapshot: Snapshot) -> Counter[str] | None:
 def _member_progress(
     record: FormedRecord, rollout: Rollout, member: Member, waiting: Collection[str]
 ) -> MemberProgress:
+    """Return the row of one member. `waiting` names the members that are still pending."""
     turn, progress = rollout.turn_of(member.id), member.turn_progress
     if turn is not None:
         return MemberProgress(member, "in_progress", turn_progress(member, turn))

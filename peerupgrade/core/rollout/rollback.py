@@ -1,4 +1,4 @@
-"""Chooses the last good release, begins a rollback to it, and notes what was given up (R40).
+"""Chooses the last good release, begins a rollback to it, and notes rejected releases (R40).
 
 `core/model/good_release.py` explains these terms.
 """
@@ -36,7 +36,7 @@ from peerupgrade.core.rollout.members import (
 )
 from peerupgrade.core.rollout.turns import turn_progress
 
-_REJECTED_MAX = 16  # they are part of the cluster record
+_REJECTED_MAX = 16  # the list is limited because it is part of the cluster record
 
 
 def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
@@ -49,15 +49,17 @@ def with_last_good(snapshot: FormedSnapshot, rollout: Rollout) -> Rollout:
 def last_good_release(snapshot: FormedSnapshot, rollout: Rollout | None = None) -> Version:
     """Return the last good release, as it was before `rollout` if one is given.
 
-    That is the newest of these releases, apart from any that was given up: the one that all members
-    have reached, the one of the last successful rollout, and the acting version. The first two are
-    newer than the acting version during a hold or a bake time, or if a node was skipped.
+    That is the newest of the following releases that was not rejected: the release that all members
+    have reached, the release of the last successful rollout, and the acting version. The first two
+    can be newer than the acting version during a hold or a bake time, or if a node was skipped.
     """
     record, last = snapshot.record, snapshot.record.rollout_end
     members = filter(takes_part, snapshot.members.values())
     had = [(version_before(rollout, member) if rollout else None, member) for member in members]
     releases = [before or member.installed for before, member in had]
     lowest = min((release for release in releases if release >= record.acting), default=None)
+    # A release above the acting version has not proved itself, so a broken member does not vouch
+    # for it. That does not apply if the rollout has changed the member, which may be what broke it.
     candidates = [
         release
         for release, (before, member) in zip(releases, had, strict=True)
@@ -67,7 +69,8 @@ def last_good_release(snapshot: FormedSnapshot, rollout: Rollout | None = None) 
         candidates.append(last.last_good)
     if last is not None and last.has_succeeded:
         candidates.append(last.version)
-    newest = max(releases, default=record.acting)  # operators may have gone back by hand
+    # Operators may have gone back by hand, so a release that is newer than all of these is ignored.
+    newest = max(releases, default=record.acting)
     good = [
         release
         for release in candidates
@@ -91,7 +94,7 @@ def rollback_target(snapshot: FormedSnapshot) -> Version | None:
         rollout = None
     newest = highest_installed(snapshot) or record.acting
     if newest > record.acting and (rollout is None or is_too_late(record, rollout)):
-        # It was deployed by hand, and is treated as if a rollout had brought it.
+        # The newest release was deployed by hand. It is treated as if a rollout had brought it.
         rollout = Rollout(record.next_id, newest, "", "", snapshot.now_ms)
     elif rollout is None and (back := reopened_rollback(snapshot)) and needs_repair(snapshot, back):
         rollout = back
@@ -112,8 +115,9 @@ def rollback_target(snapshot: FormedSnapshot) -> Version | None:
 def failing_with_older(snapshot: Snapshot, release: Version | None) -> frozenset[str]:
     """Return the members whose failure suggests that the target of a rollback no longer works.
 
-    It has failed after a rollback, or it fails on all members that still have it. It may be broken
-    for good, as by a migration, or only suffer from the newer release. Nothing tells which.
+    That is so if the release has failed on a member after a rollback, or if it fails on all members
+    that still have it. The release may be broken for good, as by a migration, or it may only suffer
+    from the newer one. The cluster cannot tell which.
 
     No member operates with a release below the acting version. Its agent may never have started the
     program, so failed probes say nothing about such a release.
@@ -128,7 +132,7 @@ def failing_with_older(snapshot: Snapshot, release: Version | None) -> frozenset
 
 
 def end_rollback_early(snapshot: RolloutSnapshot) -> Way:
-    """Return the way to end a downgrade or a rollback early.
+    """Return the remedy that ends a downgrade or a rollback early.
 
     A rollback cannot be aborted, but it ends once its nodes are skipped. The waiting nodes come
     first, because they would get their turns as soon as the others are out of the way.
@@ -153,7 +157,7 @@ def reopened_rollback(snapshot: FormedSnapshot, by: str = "", reason: str = "") 
 
 
 def needs_repair(snapshot: FormedSnapshot, rollback: Rollout) -> bool:
-    """True if the rollout has left half a release, or another build, on a member.
+    """True if the rollout has left a partial install, or another build, on a member.
 
     A downgrade would pass over such a member, because its version is not newer than the good one.
     """
@@ -178,15 +182,19 @@ def roll_back_all(snapshot: FormedSnapshot, rollout: Rollout, *, now: bool = Fal
     behind = tuple(member.id for member in skipped if _is_behind(snapshot, rollout, member))
     left = replace(rollout, turns=turns, pause=None, skipped=behind, failed=(), rolling_back=())
     left = replace(left, preparing=(), prepare_only=False, on_probation=False)
+    # A rollback may follow an abort. The flag `aborted` takes precedence, so it has to be cleared,
+    # or the rollout would end without rolling anything back.
     return replace(left, rollback=True, aborted=False)  # mutant: command back
 
 
 def _as_rollback_turn(snapshot: FormedSnapshot, rollout: Rollout, turn: Turn, *, now: bool) -> Turn:
-    """Return an order to upgrade as one to roll back."""
+    """Change an order to upgrade a member into an order to roll it back."""
     progress = turn_progress(snapshot.members.get(turn.node), turn)
     good = good_release(snapshot.record, rollout)
     if progress is not None and progress.is_undoing and progress.version != good:
-        # The node turns around again, so a failure of its undoing must not pause the rollback.
+        # The node is undoing its installation, but towards another release than the good one, so it
+        # will change course again. The new attempt keeps a failure of the undo from pausing the
+        # rollback.
         turn = replace(turn, attempt=progress.attempt + 1)  # mutant: R40 undone
     return abandon_turn(turn, now=now, restores=True)
 
@@ -203,14 +211,15 @@ def _is_behind(snapshot: FormedSnapshot, rollout: Rollout, member: Member) -> bo
 
 
 def rejected_after(snapshot: FormedSnapshot, rollout: Rollout) -> tuple[Version, ...]:
-    """Return the releases that count as given up once this rollout has ended."""
+    """Return the releases that count as rejected once this rollout has ended."""
     releases = list(rejected_releases(snapshot.record))
     if rollout.kind.can_be_rolled_back and not rollout.phase.goes_forward:
         releases.append(rollout.version)
     if rollout.kind is RolloutKind.DOWNGRADE and rollout.phase.goes_forward:
         done = (member.turn_progress for member in snapshot.members.values())
         releases += [work.before for work in done if work and is_work_of(rollout, work)]
-        # No turn shows the release that operators have removed by hand.
+        # If operators have removed the newer release by hand, no turn names it. The version that
+        # the cluster had reached before the downgrade does.
         record, last = snapshot.record, snapshot.record.completion
         reached = None if last is None else format_version(record.scheme, last.version)
         left = record.downgraded_from or reached

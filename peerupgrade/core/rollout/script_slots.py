@@ -30,12 +30,12 @@ def with_budget_left(
     """
     record, member = snapshot.record, snapshot.members.get(request.id)
     if record is None or member is None or request.id in snapshot.slots:
-        return request  # the store has the answer
+        return request  # the store decides these cases by itself
     is_out = condition_of(record, member) in (MemberCondition.AWAY, MemberCondition.STANDBY)
     if is_out or is_broken(member) or liveness.of(request.id) is Verdict.DOWN:
-        return request  # nothing gets worse, and this is how it is repaired
+        return request  # the member is down already, and the slot may be needed to repair it
     reasons = {
-        # A member that has not answered the roll call is more than suspected.
+        # A member that has not answered the roll call is shown as down, not as suspected.
         name: (MemberCondition.DOWN if condition.is_missing else condition).value
         for name, other in snapshot.members.items()
         if (condition := condition_of(record, other, liveness, snapshot.now_ms)).counts_as_down
@@ -44,6 +44,7 @@ def with_budget_left(
     only_known_here = reasons.keys() - members_down_in_store(snapshot)
     if not only_known_here:
         return request
+    # The store would grant the slot, because it does not see all of these members as down.
     if len(reasons) >= request.budget:  # mutant: R29 any reason
         down = join_names([f"{name} {reasons[name]}" for name in sort_naturally(reasons)])
         raise Refusal(

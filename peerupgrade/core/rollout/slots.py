@@ -42,6 +42,8 @@ def slot_request(
     mine = slot_owner(rollout.id) if rollout is not None else ""
     following = {member.id for member in members}
     is_gathering = now_ms < gathers_until_ms(snapshot)
+    # Slots are returned before new ones are taken. A slot is kept if its member is next anyway, or
+    # while finished turns are gathered into one commit.
     returned = [
         request
         for slot in snapshot.slots.values()
@@ -68,14 +70,18 @@ def slot_request(
         return None
     ids = [member.id for member in members]
     budget = slot_budget(snapshot, members[0], liveness)
+    # The store grants all slots of a request or none, so the request has only as many as fit.
     count = max(1, budget - len(members_down_in_store(snapshot).difference(ids)))
     return TakeSlot(ids[0], mine, budget, revision=record.revision, others=tuple(ids[1:count]))
 
 
 def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> ReturnSlot | None:
+    """Return the request that gives a rollout's slot back; None if the slot must be kept."""
     if not slot.rollout_id:
         return None
     member = snapshot.members.get(slot.id)
+    # A member that has just got its turn may still be serving. Returning its slot now would let
+    # another member go down beside it, beyond the budget.
     if turn is not None and not is_over(member, turn):  # mutant: R29t
         return None
     if member is None:
@@ -84,8 +90,9 @@ def _return_request(snapshot: Snapshot, turn: Turn | None, slot: Slot) -> Return
         return ReturnSlot(slot.id, slot.by, SlotOutcome.UNUSED)
     record = snapshot.record
     if record is not None and record.rollout is not None and is_unconfirmed(record, member):
-        return None  # the store would refuse, which delays all other slots
-    # A slot that the store had lost and that was taken again may not record the restart.
+        return None  # the store would refuse, and that would delay all other requests for slots
+    # The store accepts the outcome `UP` only for a member that it has seen go down. A slot that the
+    # store had lost, and that was taken again, may have missed the restart.
     seen_down = slot.was_away or slot.incarnation != member.incarnation
     return ReturnSlot(
         slot.id, slot.by, SlotOutcome.UP if turn and seen_down else SlotOutcome.UNUSED

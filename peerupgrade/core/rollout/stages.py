@@ -1,4 +1,4 @@
-"""Stages of a rollout: set numbers of upgraded members, after each of which it waits."""
+"""Stages of a rollout. After each stage, the rollout waits for some time or for an operator."""
 
 from __future__ import annotations
 

@@ -31,12 +31,14 @@ def may_begin_at_ms(record: ClusterRecord, rollout: Rollout, now_ms: int) -> int
     operators have frozen upgrades. The result is `now_ms` if nodes may be taken down now, and
     always for a rollback.
     """
+    # A rollback ends an incident, so it does not wait. Every other turn obeys the schedule.
     if not rollout.phase.is_careful:  # mutant: turn window
         return now_ms
     strategy = rollout.strategy
     opens_ms = opens_at_ms(strategy.windows, max(now_ms, moment_ms(strategy.not_before)))
     if not rollout.kind.obeys_freezes:
         return opens_ms
+    # This is a loop because the first window after one freeze may lie in another freeze.
     while freeze := record.freeze_at(opens_ms):  # mutant: S26 turn
         opens_ms = opens_at_ms(strategy.windows, freeze.ends_at_ms)
     return opens_ms
@@ -76,25 +78,28 @@ def judged_at_ms(rollout: Rollout, member: Member) -> int:
 
 
 def returns_until_ms(record: ClusterRecord, member: Member) -> int:
-    """Return until when the way back waits for a restored member's program to become healthy.
+    """Return until when a rollback waits for a restored member's program to become healthy.
 
     A program that starts slowly is unhealthy meanwhile, so it gets as long as a whole turn has
     usually taken.
     """
     timed = (each for each in (record.rollout, record.rollout_end) if each and each.turns_done)
     usual_ms = next((each.turns_duration_ms // each.turns_done for each in timed), 0)
+    # With the fixed time alone, a rollback could restart the next node while this one is still
+    # starting.
     return member.health_since_ms + max(_RECOVERY_MS, usual_ms)  # mutant: R64 slow
 
 
 def settles_at_ms(rollout: Rollout) -> int:
-    """Return by when the programs have had their time to recover from the latest turn or pause."""
+    """Return when the programs have had enough time to recover from the latest turn or pause."""
     return max(rollout.turn_ended_at_ms, rollout.pause.at_ms if rollout.pause else 0) + OUTAGE_MS
 
 
 def _undisturbed(snapshot: Snapshot) -> Undisturbed | None:
-    """Return since when the release of a rollout with a bake time has run undisturbed; or None.
+    """Return since when the rollout's release has run undisturbed; None without a bake time.
 
-    All nodes have had it since the last turn, the last restart of a node, or the last `resume`.
+    The time begins no earlier than the end of the last turn, the last restart of a node with the
+    release, or the last `resume`.
     """
     record = snapshot.record
     rollout = record.rollout if record is not None else None
@@ -133,7 +138,10 @@ def rollout_bake(snapshot: Snapshot) -> Bake | None:
 
 
 def running_bake(snapshot: Snapshot) -> Bake | None:
-    """Return the bake time that the next raise waits for, whoever has asked for it; or None."""
+    """Return the bake time that the next raise waits for; or None.
+
+    Both the members' settings and a rollout can ask for a bake time. The one that ends last counts.
+    """
     asked = (snapshot.record.bake if snapshot.record else None, rollout_bake(snapshot))
     return max(
         filter(None, asked), key=lambda bake: (not bake.is_over, bake.ends_at_ms), default=None
@@ -143,14 +151,19 @@ def running_bake(snapshot: Snapshot) -> Bake | None:
 def is_baking(snapshot: Snapshot, now_ms: int) -> bool:
     """True while a rollout must not end, because its release has not proved itself yet.
 
-    The result is true during the bake time. If the rollout has asked for that time, it stays true
-    while any program is not known to be healthy. Otherwise only upgraded nodes count.
+    The result is true during the bake time. If the rollout itself has asked for a bake time, the
+    result stays true while any program is not known to be healthy. Otherwise only the health of
+    upgraded members counts.
     """
     is_upgrade = has_rollout(snapshot) and snapshot.record.rollout.kind is RolloutKind.UPGRADE
+    # The members' own bake time keeps the rollout open, too. Once it has ended, nothing would pause
+    # or roll back a release that fails during that time.
     if is_upgrade and not is_baked(snapshot):  # mutant: R50 rollout
         return True
     if (found := _undisturbed(snapshot)) is not None:
         is_running = found.since_ms is None or now_ms < bakes_until_ms(snapshot)
+        # The end of the rollout lets the acting version rise, which a rollback cannot undo.
         return is_running or bool(names_in_doubt(snapshot))  # mutant: bake end
     unjudged = groups.names_where(snapshot, is_in_doubt)
+    # The checks of the last member may not have enough samples yet, and they end with the rollout.
     return not unjudged.isdisjoint(upgraded_names(snapshot))  # mutant: CHECK end

@@ -90,6 +90,8 @@ def rollout_decision(
     rollout = record.rollout
     handled = _restore_last_good(snapshot) or handle_unhealthy(snapshot, now_ms, liveness)
     handled = handled or _prepare(snapshot, rollout, now_ms, liveness)
+    # Failures come first. Otherwise the rollout could end a turn and give the next one although a
+    # member has become unhealthy.
     if handled is not None:  # mutant: health after
         return handled
     over = _end_turns(snapshot, rollout, now_ms)
@@ -98,10 +100,14 @@ def rollout_decision(
     for turn in rollout.turns:
         member = snapshot.members.get(turn.node)
         installs = installs_version(turn, member)
+        # The acting version has risen past the release of this turn, as when a member restores a
+        # raise that the store had lost. The node could not serve with that release.
         if installs is not None and installs < record.acting:  # mutant: return given
             kept = replace_turn(rollout, abandon_turn(turn))
             why = f"{turn.node} keeps its version: the cluster now acts at {record.acting}"
             return changed(DecisionKind.ROLLOUT_ADJUSTED, record, kept, why)
+        # Without a response, the rollout would stall without a reason, or go on around the failed
+        # turn if the budget has room.
         if is_stopped(turn_progress(member, turn), turn):  # mutant: turn fail
             step = handle_failed_step(snapshot, turn, now_ms, liveness)
             if step is not None:
@@ -116,7 +122,8 @@ def rollout_decision(
     finished = None if rollout.turns or is_in_doubt else end_phase(snapshot, rollout, now_ms)
     if finished is not None:
         return finished
-    # R29: the slot must be acknowledged before the turn is given.
+    # A turn is given only with a slot that the store has confirmed as durable. A failover could
+    # lose any other slot, and the budget would then be exceeded (R29).
     members = [  # mutant: R29s
         member
         for member in next_members(snapshot, now_ms, liveness)
@@ -126,7 +133,11 @@ def rollout_decision(
 
 
 def _restore_last_good(snapshot: RolloutSnapshot) -> Decision | None:
-    """Return the decision to note the target of a rollback that an older master has lost."""
+    """Return the decision to note a rollback's target again, if an older master has dropped it.
+
+    Older releases of peerupgrade do not know the field `last_good`, and lose it when they write the
+    record.
+    """
     record = snapshot.record
     rollout = record.rollout
     if rollout.last_good is not None or not (rollout.takes_all_back or rollout.rolling_back):
@@ -167,7 +178,8 @@ def _prepare(
     record = snapshot.record
     preparing = next_preparations(snapshot, now_ms, liveness)
     failed = failed_preparations(snapshot, rollout)
-    # A pause would keep the other members from going back.
+    # In a rollback, a pause for one failed preparation would keep all other members on the bad
+    # release. So the rollback pauses only when it can do nothing else.
     # mutant: R76 others
     may_pause = rollout.phase.goes_forward or is_rollback_stuck(snapshot, failed)
     for turn in failed if may_pause else ():
@@ -177,7 +189,8 @@ def _prepare(
     if preparing == rollout.preparing:
         return None
     for turn in () if rollout.phase.goes_forward else set(failed).difference(preparing):
-        rollout = lift_pause_of(rollout, turn.node)  # it may go back after all, as when it breaks
+        # The member no longer has to prepare, for example because its program has broken since.
+        rollout = lift_pause_of(rollout, turn.node)
     names = for_history([turn.node for turn in preparing]) or "none is left"
     return changed(DecisionKind.PREPARING, record, replace(rollout, preparing=preparing), names)
 
@@ -189,8 +202,8 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
     remaining time.
     """
     members, record = snapshot.members, snapshot.record
-    # A turn normally ends after its slot was returned. That of a member that is gone ends first:
-    # the member may come back at any moment, and must not find a turn without a slot (R29).
+    # A turn normally ends only after its slot was returned. For a member that has left, the order
+    # is reversed: it may come back at any moment, and must not find a turn without a slot (R29).
     gone = {turn.node for turn in rollout.turns if turn.node not in members}
     over = [  # mutant: R29u
         turn
@@ -216,8 +229,10 @@ def _end_turns(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Deci
 
 
 def _was_abandoned(snapshot: RolloutSnapshot, turn: Turn) -> bool:
-    """True if the master or the node itself has given a turn up."""
+    """True if the master or the node itself has abandoned a turn."""
     progress = turn_progress(snapshot.members.get(turn.node), turn)
+    # A node without a store abandons its turn by itself, and the order does not show that. Its task
+    # would otherwise count as done.
     return turn.abandoned or (progress is not None and progress.gave_up)  # mutant: R83 task
 
 
@@ -246,10 +261,14 @@ def _note_unfinished_tasks(
 
 
 def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
+    """Return the decision that follows the canaries, a stage or too many failures; or None."""
     record, strategy = snapshot.record, rollout.strategy
     have = len(upgraded_names(snapshot))
-    all_have = not canaries_left(snapshot, rollout) or (have > 0 and not pending_names(snapshot))
-    if strategy.canary and rollout.pause is None and all_have:
+    # A small cluster may run out of members before the requested number of canaries is reached.
+    canaries_done = not canaries_left(snapshot, rollout) or (
+        have > 0 and not pending_names(snapshot)
+    )
+    if strategy.canary and rollout.pause is None and canaries_done:
         why = f"{rollout.count_text(have, 'member')}: check them, then resume"
         reviewed = replace(rollout, strategy=dataclasses.replace(strategy, canary=0))
         return paused_by(record, reviewed, _CANARY, why, now_ms)
@@ -266,6 +285,8 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
 def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision | None:
     """Return the decision to begin a rollout's next stage, or to pause for approval; or None."""
     stage, record = completed_stage(snapshot, rollout), snapshot.record
+    # The upgrades of a stage are not its end: the release must also run for the stage's waiting
+    # time.
     # mutant: STAGEt
     if stage is None or rollout.pause is not None or now_ms < stage_ends_at_ms(snapshot):
         return None

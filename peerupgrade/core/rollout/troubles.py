@@ -1,4 +1,9 @@
-"""Finds the failures that the master must respond to in a rollout; see `failures`."""
+"""Finds the failures that the master must respond to in a rollout.
+
+Theory of operation: each failure becomes a `Trouble`, whose properties are the conditions in the
+table of `failures`. A failed step is a trouble at once. An unhealthy program usually gets some time
+to recover first, because draining one node can upset the others for a moment.
+"""
 
 from __future__ import annotations
 
@@ -60,8 +65,8 @@ class Kind(Enum):
     STEP = auto()  # a step has failed, or its result is unknown
     UPGRADED = auto()  # a member fails or is down after its turn
     BYSTANDER = auto()  # a member with the old release fails beside the new one (R65)
-    RESTORED = auto()  # a member is going back in its turn, and does not serve yet
-    OUTAGE = auto()  # the way back has failed, nobody serves, and this member had a working release
+    RESTORED = auto()  # a member is in its rollback turn, and does not serve yet
+    OUTAGE = auto()  # a rollback has failed, nobody serves, and this member had a working release
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,12 +119,15 @@ class Trouble:
     @property
     def release_fails(self) -> bool:
         """True if the release that the turn has installed does not come up."""
+        # Only in these steps does the release run. A failed drain or install step may be the host's
+        # fault, and is no reason to roll the release back.
         return self.has_failed and self.progress.step in RELEASE_STEPS  # mutant: turn start
 
     @property
     def is_tolerated(self) -> bool:
         """True if the rollout may leave this member out, or has done so already."""
         rollout = self.rollout
+        # Without this limit, a bad release would be tried on one member after another.
         has_room = len(rollout.failed) < rollout.strategy.failures  # mutant: turn budget
         return has_room or self.member.id in rollout.failed
 
@@ -133,6 +141,7 @@ class Trouble:
         member = self.member
         is_serving = not (is_unconfirmed(self.snapshot.record, member) or is_in_doubt(member))
         is_well = is_serving and self.liveness.is_alive(member.id)
+        # The turn stays failed although the program works now, and would pause the rollback.
         return self.has_failed and self._is_returning and is_well  # mutant: R64 well
 
     @property
@@ -146,7 +155,8 @@ class Trouble:
     def is_past_slow_start(self) -> bool:
         """True if a slow start no longer explains why the program is unhealthy.
 
-        The usual time is long over, and the release also fails on a member that is not starting.
+        The usual time to start is long over, and the release also fails on a member that is not in
+        its turn.
         """
         snapshot = self.snapshot
         is_overdue = self.now_ms >= returns_until_ms(snapshot.record, self.member) + OUTAGE_MS
@@ -157,22 +167,26 @@ class Trouble:
 
     @property
     def blocks_repair(self) -> bool:
-        """True if another member is ready to go back, which may be what this one needs."""
+        """True if this member's turn holds up the rollback of another one that is ready for it."""
         snapshot, liveness = self.snapshot, self.liveness
         waiting = next_repairs(snapshot, liveness) - names_in_maintenance(snapshot)
         following = map(snapshot.members.__getitem__, waiting)
+        # The bad release on that member may be what keeps this one unhealthy, so the two would wait
+        # for each other.
         # mutant: R65 back
         return any(is_available(snapshot.record, member, liveness) for member in following)
 
     @property
     def may_miss_files(self) -> bool:
         """True if the member has installed its release without preparing it (R76)."""
+        # The release may have been deleted from the disk, and only a prepare step brings it back.
         return self.progress.skipped_prepare  # mutant: R76 retry
 
     @property
     def is_beside_turn(self) -> bool:
         """True if the member fails its probes while another one is in its turn."""
         is_failing = fails_probes(self.member.health) and self.liveness.is_alive(self.member.id)
+        # The other turn may be a temporary cause, so a good release is not paused for this failure.
         # mutant: R77 pause
         return is_failing and bool(running_turns(self.snapshot, self.liveness))
 
@@ -181,6 +195,8 @@ class Trouble:
         """True if a living node in its turn has a newer release that fails or is being removed."""
         snapshot, good = self.snapshot, self.member.installed
         others = filter(None, map(snapshot.members.get, running_turns(snapshot, self.liveness)))
+        # A host can come back with the bad release in the middle of a rollback, and break the
+        # restored members again. Its own turn will fix that, so the rollback must not pause.
         return any(  # mutant: R64 returned
             other.installed > good and (goes_back(self.rollout, other) or is_unhealthy(other))
             for other in others
@@ -200,7 +216,7 @@ def failed_step(snapshot: RolloutSnapshot, turn: Turn, now_ms: int, liveness: Li
 def failing_programs(
     snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness
 ) -> Iterator[Trouble]:
-    """Yield the members whose programs need a response now, the most telling failure first."""
+    """Yield the failures of programs that need a response now, the most significant first."""
     rollout = snapshot.record.rollout
     if rollout.phase.goes_forward:
         for member in _rolled_back_without_order(snapshot):
@@ -217,19 +233,20 @@ def failing_programs(
 
 
 def _rolled_back_without_order(snapshot: RolloutSnapshot) -> Iterator[Member]:
-    """Yield the members that have rolled back without an order, as they do without a store (R83).
-
-    That is the only trace of the failure. Without it, they would get the same release again.
-    """
+    """Yield the members that have rolled back by themselves while they had no store (R83)."""
     for turn in snapshot.record.rollout.turns:
         progress = turn_progress(snapshot.members.get(turn.node), turn)
-        # The undoing of a takeover has followed a failed step that the master has seen (R43).
+        # An undo after a failed takeover does not count, because the master has seen the failed
+        # step that led to it (R43).
         has_turned = progress is not None and progress.restores and progress.undo_began is None
+        # This rollback is the only trace of the failure. If the master ignored it, the member would
+        # get the same release again.
         if has_turned and not (turn.restores or turn.abandoned):  # mutant: R83 trace
             yield snapshot.members[turn.node]
 
 
 def _restored(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Iterator[Trouble]:
+    """Yield a trouble for each member that is in a rollback turn, whether or not it has failed."""
     for turn in snapshot.record.rollout.turns:
         progress = turn_progress(snapshot.members.get(turn.node), turn)
         if turn.restores and progress is not None and progress.is_restoring:
@@ -240,17 +257,19 @@ def _restored(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Ite
 def _last_that_worked(
     snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness, overdue: Collection[str]
 ) -> Member | None:
-    """Return a member whose previous release may end the outage of a failed way back (R82).
+    """Return a member whose newer release may end the outage after a failed rollback (R82).
 
     `overdue` names the members whose turns have not failed yet, but are not worth waiting for.
     """
     rollout = snapshot.record.rollout
-    # An operator who has paused the rollout is there to decide.
+    # A pause shows a failure only if a member has caused it. An operator who has paused the rollout
+    # is there to decide.
     has_failed = overdue if rollout.pause is None else rollout.pause.by in snapshot.members
     # The other nodes may recover by themselves, now that the new release is gone from this one.
     if not (rollout.takes_all_back and has_failed) or now_ms < settles_at_ms(rollout):
         return None
     living = groups.by_name(snapshot, frozenset(filter(liveness.is_alive, snapshot.members)))
+    # Bringing back a rejected release is a last resort, so it is not done while anybody serves.
     if not all(map(_is_out_of_use, living)):  # mutant: R82 serves
         return None
     return next((member for member in living if _may_return(snapshot, member, overdue)), None)
@@ -261,8 +280,9 @@ def _is_out_of_use(member: Member) -> bool:
 
 
 def _may_return(snapshot: RolloutSnapshot, member: Member, overdue: Collection[str]) -> bool:
-    """True if a member has stopped going back, and its previous release had not failed there."""
+    """True if a member's rollback is over or stuck, and its newer release had not failed there."""
     rollout, progress = snapshot.record.rollout, member.turn_progress
+    # Reinstalling a release that had failed on this member would not end the outage.
     if progress is None or not progress.may_return:  # mutant: R82 failed
         return False
     turn = rollout.turn_of(member.id)
@@ -282,12 +302,16 @@ def _failed_upgraded(
     on_probation = rollout.phase is RolloutPhase.PROBATION
 
     def misses_peer(member: Member) -> bool:
-        """True if such programs are unhealthy whenever a peer is down, and one is or just was."""
+        """True if the member may be unhealthy only because a peer is in its turn, or just was."""
+        # Only a program that is known to need its peers is given this allowance. Without it, an
+        # upgraded member would be blamed for the turn of the next one.
         if others_cope(record) is not False or not is_unhealthy(member):  # mutant: R77 upgraded
             return False
         is_recovering = now_ms < recovers_until_ms(member, rollout.turn_ended_at_ms)
         return is_recovering or bool(turn_steps(snapshot, liveness))
 
+    # An unhealthy program gets time to recover, or a brief failure would pause the rollout. That
+    # does not apply to a member that is down, or during a probation.
     troubled = (  # mutant: turn moment
         (member, why)
         for member, why in failed_after_upgrade(snapshot, failed)
@@ -304,7 +328,7 @@ def _failed_bystander(
     """Return an old node that fails beside new ones, with the reason; or None.
 
     Some programs are unhealthy for as long as a peer is down. So the time to recover begins only
-    when the running turns have ended, unless this program is known to be of another kind (R77). No
+    when the running turns have ended, unless the members are known to cope without a peer (R77). No
     further turn begins meanwhile.
     """
     record = snapshot.record
@@ -316,12 +340,17 @@ def _failed_bystander(
         from_ms = rollout.turn_ended_at_ms
         failed = [one for one in members if now_ms >= recovers_until_ms(one, from_ms)]
     elif others_cope(record):  # mutant: R77, R77 guess
-        unhealthy = filter(is_unhealthy, members)  # the evidence is only about probes
+        # The missing peer does not explain the failure, and waiting for the end of the turn could
+        # prolong an outage until a step times out. Earlier turns are evidence only about probes,
+        # so failed requests and crashes do not count here.
+        unhealthy = filter(is_unhealthy, members)
         failed = [one for one in unhealthy if now_ms >= outage_at_ms(rollout, one)]
     else:
         return None
+    # The new release cannot be at fault before some node has begun to install it.
     has_release = upgraded_names(snapshot) or steps - {TurnStep.DRAIN, TurnStep.LEAVE}
     if not failed or not has_release:
         return None
+    # Prefer a member whose failure has no other explanation, because only that allows a rollback.
     member = min(failed, key=lambda member: has_other_explanation(rollout, member))
     return member, bystander_text(member, rollout, blamed_members(snapshot))

@@ -1,4 +1,4 @@
-"""The facts on which the rows of `turn_table` depend. Nothing here changes anything."""
+"""The conditions that the rows of `turn_table` test. Nothing here has side effects."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.turns import RELEASE_STEPS, drain_waits
 
 _BEFORE_TAKEOVER = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART)
-_FRESH_S = 4.0  # so that each check-in of a waiting node reads the cluster again
+_FRESH_S = 4.0  # less than the time between check-ins, so that each one reads the cluster again
 
 
 class Attempt(Struct, frozen=True):
@@ -94,14 +94,14 @@ class Facts:
 
     @property
     def rollout(self) -> Rollout | None:
-        """The rollout in that record."""
+        """The rollout in `record`, if there is one."""
         return record.rollout if (record := self.record) else None
 
     # --- the master's order -----------------------------------------------------------------------
 
     @property
     def own_turn(self) -> Turn | None:
-        """The order that the progress belongs to; None if the master has withdrawn it."""
+        """The order that `progress` belongs to; None if the master has withdrawn it."""
         turn, last = self.turn, self.last
         return turn if turn is not None and last is not None and turn.id == last.turn else None
 
@@ -112,15 +112,22 @@ class Facts:
 
     @property
     def is_from_gossip(self) -> bool:
-        """True if the node knows its order only from another node."""
+        """True if the node has its order only from another node, and not from the store."""
+        # Such a node may be cut off from the store. It would stop its program, and then be unable
+        # to go on.
         return self.membership.learned_by_gossip  # mutant: R57
 
     @property
     def may_begin(self) -> bool:
-        """True if the node has its new turn on disk and serves, or cannot serve without it."""
+        """True if the node may begin its new turn.
+
+        The turn must be on its disk, and the node must be in service and in touch with the store. A
+        node whose release is too old to serve has nothing to lose, and may always begin.
+        """
         record, turn = self.membership.persisted_state.record, self.turn
         assert turn is not None
         saved = record.rollout.turn_of(turn.node) if record is not None and record.rollout else None
+        # If the store loses the turn, the node can restore it only from the record on its disk.
         is_saved = saved is not None and saved.id == turn.id  # mutant: R17t
         is_in_service = not (self.is_away or self.is_switching)
         return (is_saved and is_in_service and not self.is_cut_off) or self.is_too_old
@@ -140,7 +147,9 @@ class Facts:
 
     @property
     def is_abandoned(self) -> bool:
-        """True if the turn was given up, so that the node should serve without finishing it."""
+        """True if the turn was abandoned, so that the node should serve without finishing it."""
+        # This is more than the flag in the order: the order may be gone, or the node may have
+        # abandoned the turn by itself.
         return self.progress.is_abandoned(self.turn)  # mutant: turn abandoned
 
     @property
@@ -152,20 +161,22 @@ class Facts:
     def is_interrupted(self) -> bool:
         """True if an operator has asked to end the running step since it began."""
         turn = self.own_turn
+        # The count is compared with its value at the start of the step. An earlier interruption
+        # must not also end the later steps, which bring the node back into service.
         # mutant: command now
         if turn is None or turn.interrupts <= self.attempt.interrupts:
             return False
         # `rollback --now` is meant to end the upgrade, and not the rollback that follows it.
         return self.is_abandoned
 
-    # --- the way back -----------------------------------------------------------------------------
+    # --- rollback ---------------------------------------------------------------------------------
 
     @property
     def good_release(self) -> Version:
         """The release that a rollback installs on this node."""
         record, before = self.record, self.progress.before
         if not has_formed(record) or record.rollout is None or record.rollout.last_good is None:
-            return before  # as a master of an older release expects
+            return before  # an older master names no good release, and expects the previous one
         return release_to_restore(record, record.rollout, before)
 
     @property
@@ -176,14 +187,18 @@ class Facts:
             return False
         if self.running is not None or self._is_heading_back:
             return False
+        # A failed installation can leave any version behind, or an unreadable one. So the node
+        # installs again even if it reports the good release.
         if progress.partly_installed:  # mutant: R40 begun
-            return True  # a failed installation can leave any version, or an unreadable one
+            return True
         good = self.good_release
-        # A node that may lack the release keeps working, and gets another turn once it has it.
+        # A node that may lack the good release keeps its working one for now. It gets another turn
+        # once it has prepared the good release.
         return not (self.installed.is_same_build(good) or self.may_lack(good))  # mutant: R76 turn
 
     @property
     def _is_heading_back(self) -> bool:
+        """True if the node is already installing the release that the rollback asks for."""
         progress, rollout = self.progress, self.rollout
         # An undo leads to what the node had, which may be a release that was rejected earlier.
         if progress.undo_began is not None and rollout is not None and rollout.last_good:
@@ -191,7 +206,7 @@ class Facts:
         return progress.is_restoring
 
     def may_lack(self, version: Version) -> bool:
-        """True if the program works, and only a prepare step can show that it has this release."""
+        """True if the program works, and only a prepare step can show that the release is there."""
         preparation = self.preparation
         return self.membership.config.prepares and not (
             preparation.has_had(version) or preparation.is_down
@@ -199,8 +214,10 @@ class Facts:
 
     @property
     def has_untried_release(self) -> bool:
-        """True if a new release may be on the disk, while the old one still has the clients."""
+        """True if a new release may be on the disk, while the old one still serves the clients."""
         progress, record = self.progress, self.membership.persisted_state.record
+        # This happens only where a new release starts beside the old one and then takes over. If
+        # the turn ended here, the next start would run a release that has never served.
         if not self.membership.config.takes_over or self.running is not None:  # mutant: R43
             return False
         if progress.kind.keeps_version or progress.step not in _BEFORE_TAKEOVER:
@@ -212,9 +229,13 @@ class Facts:
 
     @property
     def has_lost_program(self) -> bool:
-        """True if a release that has failed to take over is all that is left, as after a reboot."""
+        """True if the old program has ended, and only a release that failed to take over is left.
+
+        That happens when the host reboots while the rollout is paused for the failure.
+        """
         rollout = self.rollout
-        # Before the rollout has paused, the master would never learn of the failure.
+        # The node waits until the rollout has paused. If it undid the installation earlier, the
+        # master might never see the failed step.
         if rollout is None or rollout.pause is None:  # mutant: R43 pause
             return False
         is_down = self.prober.is_stopped and not self.is_retried
@@ -223,11 +244,13 @@ class Facts:
     @property
     def is_partly_installed(self) -> bool:
         """True if the install step has changed the version without succeeding."""
+        # Without this check, a skip or an abort would put a partial install into service.
         return self.progress.is_partly_installed(self.installed)  # mutant: R66 skip
 
     @property
     def is_preparing(self) -> bool:
         """True while the prepare step runs."""
+        # No step of the turn may run beside it, because both may write the release's files.
         return self.preparation.running is not None  # mutant: R34p
 
     @property
@@ -240,18 +263,22 @@ class Facts:
 
     @property
     def has_failed_to_prepare(self) -> bool:
-        """True if that prepare step has failed."""
+        """True if the prepare step that the turn has asked for has failed."""
         return self.prepared is not None and self.prepared.state is TurnState.FAILED
 
     @property
     def lacks_release(self) -> bool:
-        """True if that prepare step has failed, and the program still works."""
+        """True if the turn's prepare step has failed, and the program still works."""
         is_serving = self.step is TurnStep.DRAIN and self.may_lack(self.progress.version)
+        # An older master orders a rollback without checking that the node can get the release, so
+        # the node has to refuse by itself.
         return self.has_failed_to_prepare and is_serving  # mutant: R76 older
 
     @property
     def may_miss_files(self) -> bool:
         """True if a failure may be due to the prepare step that the node has left out."""
+        # The release may have been deleted, or its download may never have been finished. A second
+        # attempt, with the prepare step, can fix both.
         return self.progress.skipped_prepare and not self.is_abandoned  # mutant: R76 again
 
     # --- without a store (R83) --------------------------------------------------------------------
@@ -263,7 +290,7 @@ class Facts:
 
     @property
     def has_no_working_release(self) -> bool:
-        """True if the node has no whole, working release that it could return with."""
+        """True if the node has no complete, working release with which it could return."""
         progress = self.progress
         is_second_attempt = self.has_release and not progress.kind.keeps_version
         return progress.partly_installed or progress.stops_first or is_second_attempt
@@ -281,7 +308,7 @@ class Facts:
 
     @property
     def would_be_rolled_back(self) -> bool:
-        """True if the master would order a rollback of this node after such a failure."""
+        """True if the master would roll this node back if its release failed to come up."""
         record = self.record
         if not has_formed(record) or (rollout := record.rollout) is None:
             return False
@@ -299,13 +326,13 @@ class Facts:
 
     @property
     def may_go_on_catching_up(self) -> bool:
-        """True unless an operator has turned the setting off, or installed a release by hand."""
+        """True unless an operator has turned `catch_up` off, or installed a release by hand."""
         is_untouched = self.step is TurnStep.DRAIN
         return self.membership.config.catches_up and (self.is_too_old or not is_untouched)
 
     @property
     def fresh_snapshot(self) -> Snapshot | None:
-        """All members, if the node has just read them and the record has not changed since."""
+        """The node's snapshot of the cluster, if it is recent and has the current record."""
         snapshot = self.membership.snapshot
         is_fresh = self.now < self.membership.snapshot_s + _FRESH_S
         return snapshot if snapshot and is_fresh and snapshot.record == self.record else None
@@ -319,7 +346,7 @@ class Facts:
 
     @property
     def has_begun_here(self) -> bool:
-        """True if this process has begun the step. Otherwise it was interrupted by a restart."""
+        """True if this process began the step; False if a restart has interrupted the step."""
         return self.attempt.key == attempt_key(self.progress)
 
     @property
@@ -335,6 +362,7 @@ class Facts:
     @property
     def has_left(self) -> bool:
         """True once the store has recorded that the node is out of service."""
+        # Until then, the acting version could rise past the release that is about to be installed.
         return self.membership.is_out_of_service  # mutant: R26t
 
     @property
@@ -344,6 +372,8 @@ class Facts:
         restarts = progress.step is TurnStep.RESTART and progress.kind.restarts_program
         has_done_so = not progress.kind.keeps_version and self.has_release
         takes_over = self.membership.config.takes_over and not progress.stops_first
+        # Such a step has changed nothing for clients yet. If the turn is abandoned, it has to be
+        # stopped, or the unwanted release would still take over.
         return restarts and takes_over and not has_done_so  # mutant: R43 late
 
     @property
@@ -355,11 +385,14 @@ class Facts:
     def is_wait_over(self) -> bool:
         """True once the time has come that the node has set its timer for."""
         until_s = self.attempt.waits_until_s
+        # Only this ends a wait: a failed step is then retried, or an unhealthy program reported.
         return until_s is not None and self.now >= until_s  # mutant: turn never again
 
     @property
     def has_just_failed_undrain(self) -> bool:
         """True if the undrain step has failed in this process."""
+        # Only then does the node pause before its next attempt, so that it does not retry in a
+        # tight loop. After a restart, it retries at once.
         return self.progress.step is TurnStep.UNDRAIN and self.has_begun_here  # mutant: turn again
 
     @property
@@ -391,6 +424,7 @@ class Facts:
 
     @property
     def _knows_version(self) -> bool:
+        """True if the program has a version to serve at, even if that is unconfirmed."""
         membership = self.membership
         is_unconfirmed = membership.is_unconfirmed and membership.switch.switching is None
         return membership.operating is not None or (self.is_cut_off and is_unconfirmed)
@@ -398,12 +432,14 @@ class Facts:
     @property
     def passes_probes(self) -> bool:
         """True if the program is healthy, or nothing monitors it."""
+        # A turn that ended before this would let the next node go down while this one is unhealthy.
         # mutant: health back
         return self.prober.wait_s is None or is_healthy(self.membership.health)
 
     @property
     def works(self) -> bool:
         """True if the program is healthy, and may serve."""
+        # A node that was left drained gets work again as soon as this holds, without an operator.
         return self._knows_version and is_healthy(self.membership.health)  # mutant: turn drained
 
     @property
@@ -419,7 +455,7 @@ class Facts:
 
     @property
     def is_broken(self) -> bool:
-        """True if the program is unhealthy by more than a check such as its error rate."""
+        """True if the program fails its probes, and not merely a check such as its error rate."""
         return fails_probes(self.membership.health)
 
     @property

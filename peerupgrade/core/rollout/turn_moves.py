@@ -1,4 +1,4 @@
-"""The moves of `turn_table` that change a turn's progress. Each returns what is saved next."""
+"""The moves of `turn_table`. Each returns the turn's next progress, which the node then saves."""
 
 from __future__ import annotations
 
@@ -42,23 +42,31 @@ def begin(facts: Facts) -> TurnProgress:
         verify_failure=last.verify_failure if last is not None else "",
     )
     if facts.has_passed_turn and not progress.partly_installed:
-        return replace(progress, before=turn.version)  # else it would look like a rollback
+        # With `before` above `version`, the progress would look like that of a rollback.
+        return replace(progress, before=turn.version)
+    # In a second turn, the node has the older release already. `before` must still name the release
+    # that the rollback has removed.
     if first := _failed_first_turn(last, turn):
         again = replace(progress, before=first.before, may_return=first.may_return)
         return _preparing(facts, again)
+    # Only a release that works now is worth restoring if the rollback fails (R82).
     may_return = turn.restores and not (facts.preparation.is_down or progress.partly_installed)
     return _with_release(facts, replace(progress, may_return=may_return))
 
 
 def _failed_first_turn(last: TurnProgress | None, turn: Turn) -> TurnProgress | None:
-    """Return the last turn if its release, which `turn` is for, has not come up unprepared."""
+    """Return the last turn if `turn` is the second attempt at its rollback; otherwise None.
+
+    The first attempt has skipped the prepare step, and the release has not come up (R76).
+    """
     return last if last and last.needs_second_turn and last.version == turn.version else None
 
 
 def is_needless(facts: Facts) -> bool:
-    """True if the new turn was given up already, or the node has its release."""
+    """True if the new turn was abandoned already, or the node has its release."""
     assert facts.turn is not None
     progress = begin(facts)
+    # After a failed installation, the reported version proves nothing, even if it is the right one.
     # mutant: R40 same
     has_release = progress.is_installed(facts.installed) and not progress.partly_installed
     has_work = (
@@ -70,9 +78,9 @@ def is_needless(facts: Facts) -> bool:
 def _version_before(facts: Facts, *, keeps_version: bool) -> Version:
     """Return the last release that was completely installed before the node's next turn.
 
-    If the previous installation was not completed, that is the version from before it, unless that
-    is below the acting version. A task, such as a restart, keeps the version from before the last
-    upgrade, with which masters of older releases roll that upgrade back.
+    If the previous installation was not completed, the result is the version from before that
+    installation, unless it is below the acting version. A task, such as a restart, keeps the
+    version from before the last upgrade, because older masters need it to roll that upgrade back.
     """
     last, installed, record = facts.last, facts.installed, facts.membership.persisted_state.record
     if last is None:
@@ -82,6 +90,7 @@ def _version_before(facts: Facts, *, keeps_version: bool) -> Version:
         return last.before if keeps_version and is_upgraded else installed
     earlier = last.version if last.is_restoring else last.before
     may_serve = has_formed(record) and earlier >= record.acting
+    # `installed` may be a partial install, which a later rollback must not take for its target.
     return earlier if may_serve else installed  # mutant: R40 half
 
 
@@ -104,7 +113,8 @@ def catch_up(facts: Facts) -> TurnProgress:
 def follow_order(facts: Facts) -> TurnProgress:
     """Stop catching up after a failure, and begin the turn that the master has given.
 
-    The node is drained already. Beginning after that step keeps a partial install in sight (R66).
+    The node is drained already, so the turn begins with the step after the drain. At the drain
+    step, a partial install from the failed attempt would go unnoticed (R66).
     """
     is_partly_installed = facts.is_partly_installed
     return replace(
@@ -141,6 +151,8 @@ def next_step(facts: Facts) -> TurnProgress:
     progress = facts.progress
     if progress.step is TurnStep.UNDRAIN:
         return replace(progress, state=TurnState.ENDED)
+    # Even an abandoned turn goes on from install to restart. Otherwise the node would report the
+    # new release while the old one still runs.
     step = _STEPS[_STEPS.index(progress.step) + 1]  # mutant: turn both
     if step is TurnStep.INSTALL and progress.kind.keeps_version:
         step = TurnStep.RESTART
@@ -155,9 +167,10 @@ def retry(facts: Facts) -> TurnProgress:
     is_unprepared = progress.skipped_prepare or (result and result.state is TurnState.FAILED)
     if is_unprepared and step is not TurnStep.UNDRAIN:
         step = step if step is TurnStep.DRAIN else _first_step_again(facts)
-        is_harmless = step is TurnStep.DRAIN and progress.skipped_prepare  # nothing was tried yet
+        # A failed drain step says nothing about the release, so it is no reason to prepare it.
+        is_untried = step is TurnStep.DRAIN and progress.skipped_prepare
         again = _at(facts, progress, step)
-        return again if is_harmless else _preparing(facts, again)
+        return again if is_untried else _preparing(facts, again)
     if step is TurnStep.VERIFY and not facts.has_release:
         step = TurnStep.INSTALL
     elif step is TurnStep.RETURN and facts.is_too_old:
@@ -171,7 +184,10 @@ def repeat_step(facts: Facts) -> TurnProgress:
 
 
 def repeat_install(facts: Facts) -> TurnProgress:
-    """Run an interrupted install step again, and note that its version was there already."""
+    """Run an interrupted install step again, although its version is in place already (R66).
+
+    The repetition is noted, so that it happens only once for each attempt.
+    """
     return replace(facts.progress, repeated_attempt=facts.progress.attempt)
 
 
@@ -198,17 +214,20 @@ def return_early(facts: Facts) -> TurnProgress:
 
 
 def abandon(facts: Facts) -> TurnProgress:
-    """Abandon the turn without an order, so that the node returns with a whole release."""
+    """Abandon the turn without an order, so that the node returns with a complete install."""
+    # Without a store, no master can abandon the turn, and the node would stay drained.
     return replace(facts.progress, gave_up=True)  # mutant: R83 early
 
 
 def abandon_unknown(facts: Facts) -> TurnProgress:
-    """Do the same after a step whose result is unknown."""
+    """Abandon the turn without an order, after a step whose result is unknown."""
     return replace(ask_operator(facts), gave_up=True)
 
 
 def restart(facts: Facts) -> TurnProgress:
     """Start the release that is installed, and then return to service."""
+    # The node reports the new release although the install step has not succeeded. Returning at
+    # once would leave the old program running under the new version number.
     # mutant: turn half
     return replace(facts.progress, step=TurnStep.RESTART, state=TurnState.RUNNING)
 
@@ -266,14 +285,15 @@ def _health_problem(facts: Facts) -> str:
     return f"its probes fail: {health.note}" if health.note else "its probes have not answered yet"
 
 
-# --- back -----------------------------------------------------------------------------------------
+# --- rolling back and undoing ---------------------------------------------------------------------
 
 
 def roll_back(facts: Facts) -> TurnProgress:
-    """Turn around in the middle of a turn, and install the last good release."""
+    """Change course in the middle of a turn, and install the last good release."""
     progress, turn = facts.progress, facts.turn
     assert turn is not None  # without an order, the turn counts as abandoned
-    # The probes say little here, since they have failed for as long as the program was stopped.
+    # The probes do not show whether the new release has failed, because they also fail for as long
+    # as the program is stopped. Nor does a step that an operator has interrupted.
     has_failed = facts.prober.exits or (facts.has_release_failed and not turn.interrupts)
     is_partly_installed = progress.is_partly_installed(facts.installed)
     back = replace(
@@ -296,7 +316,7 @@ def roll_back(facts: Facts) -> TurnProgress:
 
 
 def undo(facts: Facts, version: Version | None = None) -> TurnProgress:
-    """Install the release again that the node had before its turn, unless another is named."""
+    """Reinstall the release that the node had before its turn, or `version` if that is given."""
     progress, turn = facts.progress, facts.turn
     back = replace(
         progress,
@@ -326,6 +346,8 @@ def undo_stopped(facts: Facts) -> TurnProgress:
 def keep_undoing(facts: Facts) -> TurnProgress:
     """Ignore an operator's interruption, so that the failed step shows until it is retried."""
     assert facts.turn is not None
+    # If the turn counted as abandoned, it could end, and nobody would be asked to repair the
+    # partial install.
     return replace(facts.progress, undo_began=facts.turn.interrupts)  # mutant: R66 stays
 
 
@@ -334,15 +356,17 @@ def start_over(facts: Facts) -> TurnProgress:
     progress, step = facts.progress, _first_step_again(facts)
     again = replace(progress, step=step, attempt=progress.attempt + 1, gave_up=False)
     if facts.own_turn is None:
-        again = replace(again, undo_began=0)  # or it would count as abandoned again
+        # Without an order, only a running undo does not count as abandoned.
+        again = replace(again, undo_began=0)
     return _preparing(facts, replace(again, state=TurnState.RUNNING, note=""))
 
 
 def _first_step_again(facts: Facts) -> TurnStep:
     """Return the step at which a second attempt waits for its prepare step.
 
-    Only the install step shows that the node has half a release. From an earlier step, a turn that
-    is given up meanwhile would return with that (R66).
+    A partial install is recognized only at the install step, so the attempt stays there. If it went
+    back to an earlier step and was then abandoned, the node would serve with the partial install
+    (R66).
     """
     return TurnStep.INSTALL if facts.step is TurnStep.INSTALL else TurnStep.LEAVE
 
@@ -351,17 +375,19 @@ def _first_step_again(facts: Facts) -> TurnStep:
 
 
 def _with_release(facts: Facts, progress: TurnProgress) -> TurnProgress:
-    """Return the progress of a node that sets out for a release, with a prepare step if needed."""
+    """Return the progress of a node that is about to install, with a prepare step if needed."""
     preparation, rollout = facts.preparation, facts.rollout
     progress = replace(progress, skipped_prepare=False)
     if not facts.membership.config.prepares or progress.kind.keeps_version:
         return progress
     result = preparation.result(progress.version)
     if result is not None and rollout is not None and parse_id(result.turn) > parse_id(rollout.id):
-        return progress  # the master has weighed that result before it gave the turn
+        return progress  # the node has prepared in this rollout, and the master has seen the result
     if preparation.has_had(progress.version):
+        # The release is most likely still on the disk, and a prepare step could delete that copy.
         return replace(progress, skipped_prepare=True)  # mutant: R76 skip
-    # Going forward, the master has ordered the prepare step.
+    # In an upgrade, the master has ordered the prepare step already. In a rollback, the node must
+    # prepare now, before it leaves service for a release that it may not get.
     return _preparing(facts, progress) if progress.is_restoring else progress  # mutant: R76 wait
 
 

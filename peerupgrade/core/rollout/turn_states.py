@@ -66,7 +66,7 @@ _NOT_RUNNING = {
 
 
 def state_of(progress: TurnProgress | None) -> State:
-    """Return the state of a node whose latest turn has got this far; None if it has had none."""
+    """Return the state of a node's turn. `progress` is None if the node has never had a turn."""
     if progress is None:
         return State(Course.UPGRADE, Phase.IDLE)
     return State(_course(progress), _phase(progress))

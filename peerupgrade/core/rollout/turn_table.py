@@ -8,15 +8,17 @@ the node's disk, so it survives a crash. An undisturbed turn goes through these 
 Leaving and returning concern the membership: the node goes out of service (R26), and is admitted
 again. A task, such as a restart, takes the place of installing and restarting.
 
-Everything else is about a turn that is disturbed. The master may give it up ("abandon" it), and the
-node then returns to service with whichever whole release it has. The master may also order a
-rollback. The node then turns around, and goes through the same phases with the last good release.
+All other rows are for turns that do not go as planned. The master may abandon a turn, and the node
+then returns to service with whichever release it has completely installed. The master may also
+order a rollback. The node then changes course, and goes through the same phases with the last good
+release.
 
-The machine runs on two kinds of events. The end of a step is one. Every other input of the node may
-have changed a fact (`turn_facts`), such as the master's order or the health of the program, so the
-machine then looks at the facts again. For each event, the first row applies whose state and
-condition match. If none does, the node waits. A row either saves new progress (`turn_moves`), or
-asks `NodeUpgrade` for one of the actions below, which leave the progress as it is.
+The machine runs on two kinds of events: the end of a step, and `FACTS_CHANGED`. The latter stands
+for every other input of the node, because any input may have changed a fact (`turn_facts`), such as
+the master's order or the health of the program. For each event, the node applies the first row
+whose state and condition match. If no row matches, it waits. A row either saves new progress
+(`turn_moves`), or asks `NodeUpgrade` for one of the actions below, which leave the progress as it
+is.
 """
 
 from __future__ import annotations
@@ -50,7 +52,10 @@ class Action(Enum):
 
 
 class Row(NamedTuple):
-    """One transition: in these `phases` and `courses`, do `then` if `when` holds."""
+    """One transition: in these `phases` and `courses`, do `then` if `when` holds.
+
+    `reason` explains the row to the reader. The node does not use it.
+    """
 
     phases: Collection[Phase]
     when: Callable[[Facts], object]
@@ -87,34 +92,35 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
         Row(_OVER, lambda f: f.is_late and f.catch_up_release, moves.catch_up,
             "The node has missed a rollout, and could otherwise never serve (R84)."),
         Row(_OVER, lambda f: f.is_late, Action.READ_CLUSTER,
-            "The last good release depends on all members, and a freeze on the store's clock."),
+            "The release depends on all members, and a freeze is judged by the store's clock."),
         Row({Phase.DRAINED}, lambda f: f.works and f.has_just_failed_undrain and not f.is_wait_over,
             Action.BACK_OFF,
             "The load balancer may be down, so a failed undrain is repeated after growing pauses."),
         Row({Phase.DRAINED}, lambda f: f.works, moves.undrain,
             "The program has recovered, so it gets work again without an operator."),
 
-        # --- turning around ---
+        # --- changing course ---
         Row(_IN_TURN, lambda f: f.must_roll_back and f.is_from_gossip, Action.WAIT,
-            "Only the store's word can take a node down (R57)."),
+            "A node goes down only for an order that it has read from the store itself (R57)."),
         Row(_IN_TURN, lambda f: f.must_roll_back, moves.roll_back,
-            "A rollback leaves no node with another release than the last good one (R40)."),
+            "A rollback must leave every node with the last good release (R40)."),
         Row(_IN_TURN, lambda f: f.is_abandoned and f.has_untried_release, moves.undo,
-            "The next start would run the release that was just kept from the clients (R43).",
+            "The next start would run the new release, which was not allowed to take over (R43).",
             _ORDERED),
         Row(_NOT_INSTALLING,
             lambda f: f.is_abandoned and f.is_partly_installed and not f.progress.replaces_half,
             moves.undo_stopped,
-            "A partial install must not serve, so the last whole release replaces it (R66)."),
+            "A partial install must not serve, so the last complete release replaces it (R66)."),
         Row(_NOT_INSTALLING, lambda f: f.is_abandoned and f.is_partly_installed and f.own_turn,
             moves.keep_undoing,
-            "An operator cannot give up the repair of a partial install, only retry it."),
+            "An operator cannot abandon the repair of a partial install, only retry it."),
         Row(_NOT_INSTALLING,
             lambda f: f.is_abandoned and f.is_partly_installed and f.has_begun_here, Action.WAIT,
-            "This process has tried that repair already."),
+            "This process has already tried to repair the partial install."),
         Row(_NOT_INSTALLING, lambda f: f.is_abandoned and f.is_partly_installed, moves.start_over,
-            "Without an order, nobody can retry that repair, so each start of the node does."),
-        Row({Phase.STOPPED}, lambda f: f.has_lost_program and not f.is_from_gossip, moves.undo_stopped,
+            "Without an order, nobody can retry the repair, so the node does so at each start."),
+        Row({Phase.STOPPED}, lambda f: f.has_lost_program and not f.is_from_gossip,
+            moves.undo_stopped,
             "The old release has ended, and the new one has failed to start (R43).",
             {Course.UPGRADE}),
 
@@ -131,11 +137,11 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             moves.restart,
             "The node would report the new release while the old one still runs."),
         Row({*_HALTED, Phase.PREPARING}, lambda f: f.is_abandoned, moves.return_early,
-            "The turn was given up, and no step is running."),
+            "The turn was abandoned, and no step is running."),
         Row({Phase.STOPPED}, lambda f: f.is_retried, moves.retry,
             "A step never runs again unless the order asks for that (S19)."),
         Row({Phase.MANUAL}, lambda f: f.is_done_by_hand, moves.next_step,
-            "The operator has done it."),
+            "The operator has carried out the step by hand."),
 
         # --- a failure while catching up, for which nobody orders a retry (R84) ---
         Row({Phase.STOPPED}, lambda f: f.has_new_turn and not f.is_from_gossip,
@@ -155,10 +161,10 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             " has been installed by hand, and need not wait.",
             {Course.CATCH_UP}),
         Row({Phase.STOPPED}, lambda f: f.catch_up_release, moves.catch_up,
-            "The pause is over. The last good release may be another one by now.",
+            "The wait is over. The last good release may have changed meanwhile.",
             {Course.CATCH_UP}),
         Row({Phase.STOPPED}, _always, Action.READ_CLUSTER,
-            "The last good release depends on all members, and a freeze on the store's clock.",
+            "The release depends on all members, and a freeze is judged by the store's clock.",
             {Course.CATCH_UP}),
 
         # --- getting the release (R76) ---
@@ -168,7 +174,8 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
         Row({Phase.PREPARING}, lambda f: f.lacks_release, moves.fail_unprepared,
             "A working program is not stopped for a release that the node cannot get."),
         Row({Phase.PREPARING}, lambda f: f.prepared, moves.end_preparing,
-            "Even after a failure, the release may be there, and trying it costs nothing."),
+            "The prepare step has ended. Even if it has failed, the release may be on the disk, and"
+            " trying it costs nothing."),
 
         # --- without a store (R83) ---
         Row({Phase.STOPPED}, lambda f: f.is_cut_off and f.has_release_failed and f.may_miss_files,
@@ -179,16 +186,18 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             moves.roll_back,
             "No master can order the rollback that the operator has asked for.",
             {Course.UPGRADE}),
-        Row({Phase.LEAVING}, lambda f: f.is_stranded and f.has_no_working_release and not f.is_abandoned,
+        Row({Phase.LEAVING},
+            lambda f: f.is_stranded and f.has_no_working_release and not f.is_abandoned,
             moves.next_step,
-            "The node has nothing to return with. Its open turn keeps the version from rising."),
+            "The node has no working release to return with, so it installs without telling the"
+            " store. Its open turn keeps the acting version from rising meanwhile."),
         Row({Phase.LEAVING}, lambda f: f.is_stranded and f.is_abandoned, moves.return_early,
             "The node has no more reason to tell the store that it is away."),
         Row({Phase.LEAVING}, lambda f: f.is_stranded, moves.abandon,
             "Nothing may be installed before the store knows that the node is away (R26)."),
         Row({Phase.DRAINING}, lambda f: f.is_cut_off and not (f.running or f.is_abandoned),
             moves.abandon,
-            "The node could not leave after its drain step."),
+            "Without the store, the node would be unable to leave service after its drain step."),
         Row({Phase.RETURNING, Phase.DRAINED}, lambda f: f.is_cut_off and f.awaits_admission,
             Action.SERVE_UNCONFIRMED,
             "The version cannot have risen without this member, so it serves as after a restart."),
@@ -197,7 +206,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
         Row({Phase.LEAVING}, lambda f: not f.has_left, Action.LEAVE,
             "The version could rise past the release that the node is about to install (R26)."),
         Row({Phase.LEAVING}, lambda f: f.is_abandoned, moves.return_early,
-            "The turn was given up before anything was installed."),
+            "The turn was abandoned before anything was installed."),
         Row({Phase.LEAVING}, _always, moves.next_step,
             "The store knows that the node is out of service."),
         Row({Phase.RETURNING}, lambda f: f.is_away and not f.is_cut_off, Action.ASK_TO_RETURN,
@@ -219,7 +228,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
 
         # --- the steps that run a command ---
         Row(_STEPS, lambda f: f.running and f.is_abandoned and f.only_waits, Action.END_WAIT,
-            "A drain could wait for days, and a release that was given up must not take over."),
+            "A drain could wait for days, and an abandoned turn's release must not take over."),
         Row(_STEPS, lambda f: f.running and f.is_interrupted, Action.INTERRUPT_STEP,
             "An operator has added --now."),
         Row(_STEPS, lambda f: f.running or f.is_preparing, Action.WAIT,
@@ -230,7 +239,7 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             moves.return_early,
             "The step was interrupted, and is no longer needed."),
         Row({Phase.RESTARTING}, lambda f: f.is_abandoned and f.awaits_takeover, moves.return_early,
-            "A release that was given up must not take over (R43)."),
+            "The release of an abandoned turn must not take over (R43)."),
         Row(_STEPS, _always, Action.RUN_STEP,
             "The step is on disk, so the next process would know that it may have run."),
     ),
@@ -239,19 +248,20 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
             "Every step has succeeded, but the release is not there."),
         Row({Phase.DRAINING, Phase.RESTARTING, Phase.VERIFYING}, lambda f: f.is_abandoned,
             moves.return_early,
-            "The turn was given up. Only a release that has just been installed must still start."),
+            "The turn was abandoned. It would go on only after an install step, whose release must"
+            " still start."),
         Row(_IN_TURN, _always, moves.next_step,
             "The step has succeeded."),
     ),
     StepOutcome.NOT_DONE: (
         Row({Phase.INSTALLING}, lambda f: f.is_abandoned and f.has_untried_release, moves.undo,
-            "The next start would run the release that was just kept from the clients (R43).",
+            "The next start would run the new release, which was not allowed to take over (R43).",
             _ORDERED),
         Row({Phase.INSTALLING}, lambda f: f.has_release, moves.repeat_install,
             "The version alone proves nothing, as an installer may change it first (R66)."),
         Row({Phase.INSTALLING}, lambda f: f.is_abandoned and not f.is_partly_installed,
             moves.return_early,
-            "The turn was given up, and the interrupted step has left the old release."),
+            "The turn was abandoned, and the interrupted step has left the old release."),
         Row({Phase.INSTALLING}, _always, moves.repeat_step,
             "The node must not return with a partial install (R66)."),
         Row(_IN_TURN, _always, Action.REPEAT_STEP,

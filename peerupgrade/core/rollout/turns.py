@@ -12,8 +12,8 @@ from peerupgrade.core.model.rollout import Turn, TurnProgress, TurnState, TurnSt
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
 
-# In these steps the installed release runs, so their failure is the release's. Others may be the
-# host's.
+# The steps in which the installed release runs, so that a failure is blamed on the release. A
+# failure of any other step may be the fault of the host.
 RELEASE_STEPS = (TurnStep.RESTART, TurnStep.VERIFY, TurnStep.RETURN)
 _STOPPED = (TurnState.FAILED, TurnState.UNKNOWN)
 _ENDS_PROCESS = (TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)
@@ -51,8 +51,8 @@ def turn_progress(member: Member | None, turn: Turn) -> TurnProgress | None:
 def installs_version(turn: Turn, member: Member | None) -> Version | None:
     """Return the version that a node upgrade installs; None if the member keeps its own.
 
-    The member keeps its version in a task, such as a restart, and if the upgrade was given up
-    without a rollback. If it was given up with a rollback, the result is the version to restore.
+    The member keeps its version in a task, such as a restart, and if the turn was abandoned without
+    a rollback. If it was abandoned with a rollback, the result is the version to restore.
     """
     if turn.kind.keeps_version:
         return None
@@ -68,7 +68,7 @@ def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
     """True if a step of a node upgrade failed or has no known result, and needs an operator.
 
     `progress` is what the member has reported. The result is false once an operator has asked for a
-    retry, or the upgrade was given up.
+    retry, or the turn was abandoned.
     """
     if progress is None or progress.state not in _STOPPED:
         return False
@@ -78,8 +78,8 @@ def is_stopped(progress: TurnProgress | None, turn: Turn) -> bool:
 def is_lost_in_restart(member: Member | None, turn: Turn, liveness: Liveness) -> bool:
     """True if an embedded node has fallen silent while its process was replaced.
 
-    Its release crashes before it starts the node, or it starts slowly. Nothing tells the two apart,
-    so a rollout only waits, and goes on if the node comes back.
+    Either the new release crashes before it starts the node, or it only starts slowly. The master
+    cannot tell which, so the rollout waits, and goes on if the node comes back.
     """
     progress = turn_progress(member, turn)
     if member is None or progress is None or not member.has_own_program:
@@ -101,7 +101,10 @@ def is_over(member: Member | None, turn: Turn) -> bool:
 
 
 def goes_down(member: Member | None, turn: Turn) -> bool:
-    """True until the member returns to service in its turn, or is None because it has left."""
+    """True if a member's turn has not reached the step in which it returns to service.
+
+    The result is false if `member` is None because it has left the cluster.
+    """
     progress = turn_progress(member, turn)
     return member is not None and (
         progress is None or progress.step not in (TurnStep.RETURN, TurnStep.UNDRAIN)
