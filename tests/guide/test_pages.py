@@ -72,14 +72,6 @@ def test_the_first_commands_of_the_readme_are_executable():
         assert os.access(ROOT / command.split()[0], os.X_OK)
 
 
-def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
-    rows = re.findall(r"(?m)^\|.* ms \|.*", PAGES["README"].read_text())
-    assert rows
-    medians = [re.findall(r"\| (\d+) \(", row) for row in page("benchmarks").splitlines()]
-    assert [row for row in rows if re.findall(r"\| (\d+) ms", row) not in medians] == []
-    assert [row for row in rows if row.split("|")[-2] not in page("benchmarks")] == []
-
-
 @pytest.mark.parametrize(
     "path", [PAGES["architecture"], ROOT / ".github/CONTRIBUTING.md"], ids=lambda path: path.stem
 )

@@ -1,0 +1,46 @@
+"""The transcript and the figures of the README are true."""
+
+import re
+
+from tests.guide.blocks import PAGES, blocks
+from tests.guide.reader import Reader
+from tests.support.fork_server import install
+
+# The master is upgraded last, and any node may be master. So the labels make n1 the first.
+_THREE_SERVERS = """
+mkdir ready
+for n in 1 2 3; do
+    echo 1.0 >n$n.version
+    touch ready/n$n
+    [ $n = 1 ] && labels= || labels="--labels upgrade=last"
+    PEERUPGRADE_NAME=n$n PEERUPGRADE_HEALTH_URL=http://127.0.0.1:800$n/ \\
+        peerupgrade node --config node.toml $labels 2>n$n.log &
+done
+until [ "$(peerupgrade members | grep -c 'serving *1.0 *1.0')" = 3 ]; do sleep 0.3; done 2>/dev/null
+"""
+
+
+def test_real_nodes_print_the_transcript(tmp_path_factory):
+    (transcript,) = (block for block in blocks("README") if block.language == "console")
+    path = tmp_path_factory.mktemp("bin")
+    server = install(path)
+    try:
+        with Reader(tmp_path_factory.mktemp("transcript"), path) as reader:
+            for block in blocks("services"):
+                if block.file:
+                    reader.do(block)
+            reader.run(_THREE_SERVERS)
+            reader.do(transcript)
+    finally:
+        server.kill()
+        server.wait()
+
+
+def test_the_figures_are_those_of_the_benchmarks():
+    text = " ".join(PAGES["README"].read_text().split())
+    told = re.search(r"switched (\d+) ms .* in ([\d.]+) of the time .* ratio is ([\d.]+),", text)
+    row = r"(?m)^\| (.*) \| switched \| ([\d,]+) \(.* \| ([\d.]+) \([^|]*\|$"
+    section = PAGES["benchmarks"].read_text().partition("### Instructions")[0]
+    measured = {case: figures for case, *figures in re.findall(row, section)}
+    worst = max((ratio for _, ratio in measured.values()), key=float)
+    assert told.groups() == (*measured["5 | 20 ms"], worst)
