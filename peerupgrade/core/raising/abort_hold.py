@@ -1,9 +1,10 @@
-"""The hold that keeps the acting version from rising to a release that was given up (R46).
+"""The hold that keeps the acting version from rising to a rejected release (R46).
 
-Theory of operation: all members can have such a release after an abort, or later, when the last
-node with an older one retires. A raise cannot be undone, so the master sets a hold. It is an
-ordinary hold, which masters of all releases respect, and which an operator who trusts the release
-after all can end. The master ends it as soon as another release would be next.
+Theory of operation: all members can have a rejected release right after its rollout was aborted, or
+later, when the last node with an older release retires. A raise cannot be undone, so the master
+sets a hold. It is an ordinary hold, so masters with any release of peerupgrade respect it, and an
+operator who trusts the release after all can end it. The master ends the hold itself as soon as the
+next raise would lead to another release.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from peerupgrade.core.raising.blockers import raise_target
 
 
 def abort_hold(release: Version, by: str, now_ms: int) -> Hold:
-    """Return the hold for a release that was given up, and that would be next."""
+    """Return the hold that keeps the acting version from rising to a rejected release."""
     return Hold(by, abort_note(release.text), now_ms, release=release)
 
 
@@ -32,7 +33,7 @@ def without_abort_hold(record: ClusterRecord) -> ClusterRecord:
 
 
 def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
-    """Return the record with the hold of an abort set or ended; the same record if all is right."""
+    """Return the record with the hold of an abort set or ended; unchanged if neither is due."""
     record, last = snapshot.record, snapshot.record.rollout_end
     held = held_release(record)
     if last is None or not (held or last.given_up):
@@ -47,21 +48,30 @@ def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
     ):
         if held is None and not last.was_held:
             return record
+        # No rejected release is next any longer. If the hold stayed, it would block a good release.
         ended = without_abort_hold(record) if held else record  # mutant: R46 ends
         return replace(ended, rollout_end=replace(last, was_held=False))
+    # If `was_held` is set and the hold is gone, an operator has ended it, and that decision stands.
     is_due = target > record.acting and is_rejected_release(record, target) and not last.was_held
-    if not is_due or (record.hold and record.hold.until_ms) or _was_installed(snapshot, target):
+    if (
+        not is_due
+        or (record.hold and record.hold.until_ms)
+        or _was_installed_by_hand(snapshot, target)
+    ):
         return record
+    # An abort sets a hold only if a raise is ahead at that moment. This hold covers the case that
+    # the last node with an older release leaves afterwards.
     hold = record.hold or abort_hold(target, record.master, now_ms)  # mutant: R46 later
     return replace(record, hold=hold, rollout_end=replace(last, was_held=True))
 
 
 def _expected_release(member: Member) -> Version:
+    """Return the release that a member will have once it is back from its turn."""
     progress = member.turn_progress
     return progress.version if progress and progress.is_out_of_service else member.installed
 
 
-def _was_installed(snapshot: FormedSnapshot, release: Version) -> bool:
+def _was_installed_by_hand(snapshot: FormedSnapshot, release: Version) -> bool:
     """True if an operator has asked for the release by installing it without a rollout."""
     return release in groups.grouped(snapshot, _installed_by_hand)
 

@@ -1,8 +1,8 @@
 """The master's next decision about the acting version, made from one snapshot.
 
 Theory of operation: a raise of the acting version consists of these commits, the master's writes to
-the store. Each one is in the store before the next begins, so the next master can continue at any
-point.
+the store. Each commit is in the store before the next begins, so the next master can continue at
+any point.
 
     baked      if members ask for a bake time; see `bake`
     floor      admission floor := target; older nodes are no longer admitted, and every
@@ -243,7 +243,7 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
     change = _track_bake(snapshot, record, now_ms, knowledge)
     if change is None and record.repartition:
         change = _continue_repartition(snapshot, record, knowledge)
-    # Writers wait while it is closed, so nothing else comes first.
+    # While a repartition has closed writes, all writers wait. So no other decision may delay it.
     if change is not None or record.is_closed:
         return change
     if record.downgrade is not None:
@@ -266,11 +266,16 @@ def next_decision(snapshot: Snapshot, now_ms: int, knowledge: MasterKnowledge) -
 def _follow_clock(
     snapshot: Snapshot, record: ClusterRecord, now_ms: int, step: ForwardStep | None
 ) -> Decision | None:
-    """Move the waits if the store's clock has stepped. Only then may a hold end by that clock."""
+    """Return the decision that the store's clock calls for: to move the waits, or end a hold.
+
+    The waits are moved first. Otherwise a step forward would make a hold look expired.
+    """
+    # The time that the clock has skipped would otherwise end every wait at once (R96).
     if step is not None and is_due(step, record, now_ms):  # mutant: R96
         moved = after_step_forward(snapshot, step, now_ms)
         why = f"forward by about {step.size_ms // 1000} s"
         return Decision(DecisionKind.CLOCK_STEPPED, moved, why, clock_step_ms=step.size_ms)
+    # After a step back, every wait would otherwise last longer by the size of the step (R95).
     if pulled_back := after_step_back(record, now_ms):  # mutant: R95 record
         return Decision(DecisionKind.CLOCK_STEPPED, pulled_back, "back")
     if hold_ended(record, now_ms):
@@ -279,10 +284,12 @@ def _follow_clock(
 
 
 def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
+    """Return the decision that gives a new cluster its first acting version, if it is ready."""
     first = lowest_installed(snapshot)
     if first is None or forming_blockers(snapshot, now_ms):
         return None
-    # Nobody operates yet, so the level need not rise one by one.
+    # The cluster starts at the highest protocol level that all members speak. Nobody operates yet,
+    # so the level need not rise one step at a time.
     level = min(member.highest_level for member in snapshot.members.values())  # mutant: R36 form
     data = min([first, *stored_formats(snapshot)])
     formed = replace(record, acting=first, floor=first, prepared=first, data=data, level=level)
@@ -294,22 +301,23 @@ def _form(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | 
 def _track_bake(
     snapshot: FormedSnapshot, record: ClusterRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
+    """Return the decision that begins, ends or cancels a bake time, if one is due."""
     bake, why = due_bake(snapshot, now_ms, knowledge.since_ms)
     if bake == record.bake:
         return _track_level_bake(snapshot, record, now_ms) or _track_schema_bakes(snapshot, now_ms)
     kind, upgrade = DecisionKind.BAKE_VOID, record.upgrade
     if bake is not None:
         was_over = record.bake is not None and record.bake.is_over
+        # If the bake time was over before, `later` means that a newer version has begun to bake.
         has_passed = bake.is_over and not (was_over and bake.later)
         kind = DecisionKind.BAKED if has_passed else DecisionKind.BAKE_BEGAN
     if why and upgrade is not None:
         times = upgrade.setback.times if upgrade.setback is not None else 0
         upgrade = replace(upgrade, setback=Setback(why, now_ms, times + 1))
+    # A release that keeps starting over must not push everything else out of the history.
     repeats = bool(upgrade and upgrade.setback and upgrade.setback.times > 1)
-    changed, is_routine = (
-        replace(record, bake=bake, upgrade=upgrade),
-        repeats and kind is not DecisionKind.BAKED,
-    )
+    is_routine = repeats and kind is not DecisionKind.BAKED
+    changed = replace(record, bake=bake, upgrade=upgrade)
     return Decision(kind, changed, why or _inputs(snapshot), is_routine=is_routine)
 
 
@@ -344,9 +352,9 @@ def _continue_downgrade(
     """
     assert record.downgrade is not None
     target, converts_back = record.downgrade.version, record.downgrade.converts_back
-    hindrances = obstacles(snapshot, target, converts_back=converts_back)
-    if hindrances:
-        why = "; ".join(obstacle.evidence for obstacle in hindrances)
+    found_obstacles = obstacles(snapshot, target, converts_back=converts_back)
+    if found_obstacles:
+        why = "; ".join(obstacle.evidence for obstacle in found_obstacles)
         return Decision(DecisionKind.DOWNGRADE_REFUSED, refuse_downgrade(record, why, now_ms), why)
     if not record.downgrade.formats_enforced:
         return Decision(
@@ -354,7 +362,8 @@ def _continue_downgrade(
             enforce_formats(snapshot, record, target),
             _inputs(snapshot),
         )
-    if snapshot.missing_partitions:  # they may have newer records; mutant: R38 downgrade
+    # A partition that does not answer may hold documents that the older release cannot read.
+    if snapshot.missing_partitions:  # mutant: R38 downgrade
         return None
     # A failover could otherwise bring back a newer document that was deleted (R27).
     if not knowledge.durable:  # mutant: R27d
@@ -375,12 +384,16 @@ def _continue_repartition(
     all documents have moved.
     """
     if record.is_moving:
+        # Reads stop looking into the old partitions at the end, so documents left there would
+        # vanish.
         if not knowledge.moved:  # mutant: R39 complete
             return None
         return Decision(DecisionKind.REPARTITIONED, replace(record, repartition=None))
     if repartition_blockers(snapshot):
         return None
     if not knowledge.durable:
+        # A failover could undo the previous phase. Writing the same record again gives the replicas
+        # another chance to confirm it.
         return Decision(DecisionKind.REPARTITION_REPEATED, record)  # mutant: R39 durable
     if record.is_closed:
         return Decision(DecisionKind.MOVING, open_layout(record), needs_partitions=True)
@@ -393,33 +406,38 @@ def _verified(record: ClusterRecord, snapshot: Snapshot) -> ClusterRecord:
     """Return the record of a verified store, without progress that lost writes may have voided."""
     # The store may have lost a member with an older release (R50).
     record = replace(record, bake=None, level_bake=None, schema_bakes=())
+    # A member that was cut off during the raise may have attached only now. The record must not
+    # count as settled until that member has confirmed the acting version (R13).
     # mutant: R13v
-    if not has_settled(snapshot):  # R13: a member that was cut off during the raise has attached
+    if not has_settled(snapshot):
         record = replace(record, settled_revision=0)
-    if record.probation is not None:  # some members may have missed it; mutant: R37 lost
+    # Members that the store had lost may have missed the probation, so it cannot go on (R37).
+    if record.probation is not None:  # mutant: R37 lost
         record = withdraw_probation(record)
     requested = record.downgrade
     if requested is None:
         return record
-    # A newer document may have been deleted, so the formats are checked again.
+    # Lost writes can bring a deleted newer document back, so the formats are checked again.
     return replace(record, downgrade=replace(requested, formats_enforced=False))
 
 
 def _track_back_conversion(snapshot: Snapshot) -> Decision | None:
+    # A restored backup can bring back newer documents, which the older release cannot read (R89).
     resumed = resumed_back_conversion(snapshot)  # mutant: R89 restored
     return None if resumed is None else Decision(DecisionKind.CONVERTING_BACK, resumed)
 
 
 def _track_upgrade(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:
+    """Return the decision that records the beginning of an upgrade, or its withdrawal."""
     highest = highest_installed(snapshot)
     if highest is None:
         return None
-    returns = record.rollout is not None and record.rollout.kind is RolloutKind.DOWNGRADE
-    if record.upgrade is None and highest > record.acting and not returns:
+    is_downgrading = record.rollout is not None and record.rollout.kind is RolloutKind.DOWNGRADE
+    if record.upgrade is None and highest > record.acting and not is_downgrading:
         upgrade = UpgradeInProgress(str(record.acting), now_ms)
         return Decision(DecisionKind.BEGAN, replace(record, upgrade=upgrade), _inputs(snapshot))
-    gone = record.upgrade is not None and record.upgrade.before == str(record.acting)
-    if gone and highest <= record.acting and not record.is_raising:
+    has_not_risen = record.upgrade is not None and record.upgrade.before == str(record.acting)
+    if has_not_risen and highest <= record.acting and not record.is_raising:
         return Decision(DecisionKind.WITHDRAWN, replace(record, upgrade=None), _inputs(snapshot))
     return None
 
@@ -446,13 +464,15 @@ def _track_migrations(snapshot: FormedSnapshot, now_ms: int) -> Decision | None:
 
 
 def _begin_raise(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decision | None:
+    """Return the decision that raises the admission floor, the first commit of a raise."""
     target = raise_target(snapshot, record)
     if record.is_raising or target is None or target <= record.acting:
         return None
     if are_hooks_blocked(snapshot, now_ms):
         return None
     floor = with_announced_hooks(replace(record, floor=target, awaited=()), snapshot)
-    # While probes fail, the floor rises only for the sake of a hook, which may make them pass.
+    # While probes fail, the floor rises only if there is a `before` hook, because that hook may be
+    # what the probes are waiting for.
     if awaiting_hooks(snapshot) and not _has_hooks(floor) and is_raise_blocked(snapshot, now_ms):
         return None
     # The floor rises first, so that older releases stay out even if a failover loses the raise
@@ -463,6 +483,7 @@ def _begin_raise(snapshot: Snapshot, record: FormedRecord, now_ms: int) -> Decis
 def _track_awaited(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> Decision | None:
     """Copy the nodes that the raise waits for into the record, which members save to disk."""
     awaited = awaited_nodes(snapshot, now_ms)
+    # Without this copy, a wiped store would forget these nodes, and the raise would lock them out.
     if awaited == record.awaited:  # mutant: R70 wipe
         return None
     kind = DecisionKind.AWAITING if awaited else DecisionKind.AWAITED
@@ -482,29 +503,36 @@ def _raise_level(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
 def _continue_raise(
     snapshot: FormedSnapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    """Return the master's next step in an announced rise of the acting version.
+    """Return the master's next decision in a raise whose floor has already risen.
 
-    The step gives the rise up if an operator's hold, a freeze or a rollout forbids it, if a member
-    or an awaited node has an older release, if a newer one has superseded it, or if its bake time
-    has started over.
+    The raise is withdrawn if an operator's hold, a freeze or a rollout forbids it, if a member or
+    an awaited node has an older release, if a newer release has superseded the target, or if the
+    bake time has started over.
     """
     target, lowest = record.floor, lowest_installed(snapshot)
+    # Merely waiting would leave the floor up, so the store would refuse the older release for as
+    # long as the rollback, the freeze or the hold lasts.
     is_held = any(raise_holds(record, now_ms))  # mutant: bake floor, S26 floor
+    # The floor must also fall for a stopped node, or that node is refused when it returns (R70).
     is_held |= bool(awaited_nodes(snapshot, now_ms))  # mutant: R70 floor
     if record.bake is not None and record.downgraded_from is None:
+        # The bake time has started over, for example because the release keeps crashing (R58).
         is_held |= not record.bake.is_over  # mutant: R58 floor
     if lowest is None or lowest < target or is_held or _is_superseded(record, lowest):
         return _withdraw_floor(snapshot, record)
-    # The end of the hooks is recorded only with passing probes, too. Until then, a fixed release
-    # supersedes this raise, and gets hooks of its own.
+    # This check also keeps the hooks from being recorded as done while probes fail. As long as they
+    # are not, a fixed release can supersede this raise, and gets to run its own hooks.
     if is_raise_blocked(snapshot, now_ms):
         return None
-    if not knowledge.durable:  # R27: no raise before the replicas have the floor; mutant: R27
+    # If a failover lost both the floor and the raise, the store would admit an older release beside
+    # nodes that have switched. So the replicas must have the floor first (R27).
+    if not knowledge.durable:  # mutant: R27
         return Decision(
             DecisionKind.FLOOR, record, "repeated: the replicas have not confirmed the floor"
         )
     if record.awaits_probation:
         return _continue_probation(snapshot, record, now_ms)
+    # The new version may rely on the work of its `before` hooks, so they must succeed first.
     if record.job is not None and knowledge.hooks:  # mutant: step first
         if knowledge.hooks_done != record.job:
             return None
@@ -534,7 +562,7 @@ def _is_superseded(record: FormedRecord, lowest: Version) -> bool:
     """
     if proven_version(record, lowest) <= record.floor or record.prepared == record.floor:
         return False
-    # After a downgrade, the next floor would be the same.
+    # After a downgrade, `raise_target` would choose the same floor again, so nothing is gained.
     return _has_hooks(record) and record.downgraded_from is None
 
 
@@ -544,7 +572,7 @@ def _has_hooks(record: ClusterRecord) -> bool:
 
 
 def _withdraw_floor(snapshot: Snapshot, record: ClusterRecord) -> Decision | None:
-    """Return the next decision in giving up an announced rise of the acting version.
+    """Return the next decision in withdrawing an announced raise.
 
     The last decision lowers the admission floor, so that older releases may join again. If the next
     version's behaviour is already on provisionally (probation), an earlier decision cancels that.
@@ -564,6 +592,7 @@ def _continue_probation(snapshot: Snapshot, record: FormedRecord, now_ms: int) -
     if record.probation is None:
         begun = begin_probation(record, snapshot, now_ms)
         return Decision(DecisionKind.PROBATION, begun, _inputs(snapshot))
+    # The raise makes the new behaviour final, so it waits for the whole probation.
     if now_ms < probation_ends_at_ms(record):  # mutant: R37 time
         return None
     passed = replace(record, probation=replace(record.probation, is_over=True))
@@ -573,16 +602,19 @@ def _continue_probation(snapshot: Snapshot, record: FormedRecord, now_ms: int) -
 def _after_raise(
     snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
+    """Return the next decision after a raise or a downgrade: settled, converted or completed."""
     if not record.is_settled:
         if not has_settled(snapshot):
             return None
         settled = replace(record, settled_revision=record.raised_revision)
-        # Otherwise the older release must wait until it can read the data (R89).
+        # Clearing `downgraded_from` lets the older release serve. If documents are being converted
+        # back, that release cannot read them yet, so `end_back_conversion` clears it instead (R89).
         if record.converting_back_from is None:  # mutant: R89
             settled = replace(settled, downgraded_from=None)
         return Decision(DecisionKind.SETTLED, settled)
     if record.is_conversion_due:
         return _end_conversion(snapshot, record, now_ms, knowledge)
+    # `is_settled` is not enough, because a member that has joined since may not have confirmed yet.
     # mutant: S16
     if record.upgrade is not None and not record.is_raising and has_settled(snapshot):
         # A member on standby may be older if it joined while the store had lost the raise.
@@ -595,15 +627,18 @@ def _after_raise(
 def _end_conversion(
     snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
-    # The commit need not check this again (R2), because older documents only get fewer (R8).
+    """Return the decision that ends the conversion of shared data; None while work is left."""
+    # Unlike other facts (R2), these need no second check in the commit. The store refuses writes in
+    # older formats (R8), so the number of older documents can only fall.
     if not knowledge.data_read or conversion_blockers(snapshot, now_ms, knowledge.audited):
         return None
     migrated = _migrated_version(snapshot, record, knowledge)
     if migrated <= record.data and record.converting_back_from is None:
         return None
+    # A higher data version admits releases that cannot read the older formats. A failover must not
+    # bring such documents back, so the replicas need all converted data first (R18).
     # mutant: R18
     if not knowledge.durable or (snapshot.collections and not knowledge.data_durable):
-        # R18: the data version counts for admission, so the replicas need all data first.
         why = "no record in an older format is left"
         return Decision(DecisionKind.AUDITED, record, why, proves_data=True, needs_partitions=True)
     if record.converting_back_from is not None:
@@ -615,7 +650,9 @@ def _migrated_version(
     snapshot: Snapshot, record: FormedRecord, knowledge: MasterKnowledge
 ) -> Version:
     """Return how far the migrations allow the data version to rise."""
-    if record.open_notes:  # members may need the former data version in order to serve
+    if record.open_notes:
+        # A lost migration waits for an operator, but the service must not. Members may need the
+        # data version that the cluster had before the loss in order to serve (R85).
         return min(record.migrated or record.data, record.acting)  # mutant: R85 serves
     is_running = knowledge.hooks and knowledge.hooks_done != record.job
     return record.data if is_running or owed_notes(snapshot) else record.acting

@@ -1,15 +1,15 @@
 """The raise that the master sends ahead, together with the floor, to save a round trip (R73).
 
 Theory of operation: between the floor and the raise, the master usually does nothing but count
-acknowledgements. So it decides at once what it would decide after the last one, and the store keeps
-that commit until every member has acknowledged the floor.
+acknowledgements. So it makes the decision that would follow the last acknowledgement right away,
+and the store keeps that commit until every member has acknowledged the floor.
 
-The store then treats it like any commit that was slow to arrive. It refuses it if the master was
-replaced (R1), if the record or a member has changed (R2), or if writes may be lost (R16). The
-master still hears the acknowledgements, and in those cases decides again. That also covers a member
-with an older release, whose acknowledgement the store does not count.
+The store then treats the raise like any commit that was slow to arrive, and refuses it if the
+master was replaced (R1), if the record or a member has changed (R2), or if writes may be lost
+(R16). The master still hears the acknowledgements, and in those cases decides again. That also
+covers a member with an older release, whose acknowledgement the store does not count.
 
-A store with replicas keeps no such commit, because they must confirm the floor first (R27).
+A store with replicas keeps no such commit, because the replicas must confirm the floor first (R27).
 """
 
 from __future__ import annotations
@@ -25,15 +25,17 @@ from peerupgrade.core.raising.acting import Decision, DecisionKind, MasterKnowle
 def raise_ahead(
     snapshot: Snapshot, decision: Decision, now_ms: int, knowledge: MasterKnowledge
 ) -> ClusterRecord | None:
-    """Return the raised record, if only acknowledgements stand between it and this decision."""
+    """Return the raised record to send with a floor, if only acknowledgements are missing."""
     floor = decision.record
     if decision.kind is not DecisionKind.FLOOR:
         return None
-    # A freeze may begin during the wait, and partitions get their record from the master.
+    # The store cannot run `before` hooks, and would not notice a freeze that begins during the
+    # wait. Nor can it pass the new record on to other partitions, which only the master does.
     # mutant: R73 hooks, R73 freeze, R73 partitions
     if floor.announced_steps or floor.freezes or not floor.data_layout.is_own_store:
         return None
-    # Every member has acknowledged revision 0. The store puts in the real revision and time.
+    # With a floor revision of 0, all members seem to have acknowledged the floor already. The store
+    # later fills in the real revision and time.
     acknowledged = snapshot.updated(record=replace(floor, floor_revision=0, floor_at_ms=now_ms))
     following = next_decision(acknowledged, now_ms, knowledge)
     # Anything else may be due first, such as a probation or the wait of an anonymous store.

@@ -1,25 +1,28 @@
 """Converting shared data back after a downgrade, so that an older release can return (R89).
 
 Theory of operation: nodes write the formats of the acting version, and a conversion brings all
-documents to those formats. Neither has a direction. So the way back is an ordinary downgrade,
-followed by an ordinary conversion:
+documents to those formats. Neither has a direction. So a rollback of the data is an ordinary
+downgrade, followed by an ordinary conversion:
 
     downgraded      acting := target; gates close, and writes in newer formats are outdated (R8)
     settled         every member has switched, and the nodes begin to convert
     audited         a scan has found no newer document, and the replicas have all others (R18)
     converted back  the older release may serve
 
-After any downgrade, `downgraded_from` keeps the older release on standby, and a rollback from
-installing it, until all members have switched. Here it stays set until the last commit.
+After any downgrade, `downgraded_from` keeps the older release on standby until all members have
+switched, and no rollback installs that release meanwhile. When documents are converted back, the
+field stays set until the last commit.
 
-To abort is to let the acting version rise again, after which the same documents are converted
-forward. It must rise to at least where it came from, or a release in between would be admitted.
+An operator aborts the conversion by letting the acting version rise again. The same documents are
+then converted forward. The version must rise at least to where it was before the downgrade, or the
+cluster would admit a release in between, which cannot read the remaining documents.
 
 The record keeps the finished conversion. If a restored backup or a crash of a server brings newer
 documents back, the operator's consent still holds, and the conversion continues.
 
-This needs no protocol level, because a level would refuse the very release that is to return, if
-that contains an older peerupgrade. Instead, all members must announce that they can take part.
+The feature is not tied to a protocol level. The release that is to return may contain an older
+peerupgrade, and a higher level would refuse it. Instead, all members must announce that they can
+take part.
 """
 
 from __future__ import annotations
@@ -46,20 +49,22 @@ def newer_documents(snapshot: Snapshot, target: Version) -> list[Stored]:
 
 
 def kept_collections(snapshot: FormedSnapshot, target: Version) -> tuple[str, ...]:
-    """Name the collections that the release `target` does not know, as far as anything shows.
+    """Name the collections that stay unconverted, because the release `target` does not know them.
 
-    A collection without an older format may also have lost that format in a cleanup of the code.
-    The store then remembers that it has converted documents from it.
+    A collection counts as unknown to `target` if there is no trace of a format that is old enough.
     """
     record, members, views = snapshot.record, snapshot.members.values(), snapshot.whole_collections
     kept = []
     for name in sorted({*views, *(name for member in members for name in member.collections)}):
         seen = (*views[name].counts, *views[name].former) if name in views else ()
         declared = declared_formats(members, name)
+        # The declared formats are not enough, because a cleanup of the code may have removed an old
+        # one. The store still remembers the formats from which it has converted documents.
         # mutant: R89 former
         formats = [*declared, *(format_version(record.scheme, text) for text in seen)]
-        # If no member declares it, its program may only be stopped. But formats above the acting
-        # version show that an earlier downgrade has kept it.
+        # If no member declares the collection, its program may only be stopped. It is then kept
+        # only if all its formats are above the acting version, which shows that an earlier
+        # downgrade has kept it.
         newest_known = target if declared else record.acting
         if all(format_ is not None and format_ > newest_known for format_ in formats):
             kept.append(name)
@@ -67,7 +72,7 @@ def kept_collections(snapshot: FormedSnapshot, target: Version) -> tuple[str, ..
 
 
 def is_left_over(record: ClusterRecord, stored: Stored) -> bool:
-    """True if an earlier downgrade has kept these documents, which no older release uses."""
+    """True if an earlier downgrade left these documents alone, as no older release uses them."""
     back, acting = record.back_conversion, record.acting
     return bool(back and acting and stored.collection in back.kept and stored.is_newer_than(acting))
 
@@ -81,10 +86,11 @@ def documents_to_convert(snapshot: FormedSnapshot, target: Version) -> list[Stor
 def conversion_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
     """Yield everything that keeps the members from converting the documents back to `target`."""
     older = [member.id for member in snapshot.members.values() if member.reversible is None]
+    # A member with an older peerupgrade does not announce `reversible`, and cannot take part.
     if older:  # mutant: R89 older
         evidence = f"peerupgrade on {names_in_prose(older)} is too old to convert records back"
-        way = fix("update peerupgrade on {nodes}, or remove {them} from the cluster", *older)
-        yield Obstacle(Rule.OLDER_RELEASE, evidence, (way,))
+        remedy = fix("update peerupgrade on {nodes}, or remove {them} from the cluster", *older)
+        yield Obstacle(Rule.OLDER_RELEASE, evidence, (remedy,))
         return
     for stored in documents_to_convert(snapshot, target):
         if obstacle := _obstacle_for(snapshot, stored, target):
@@ -99,7 +105,8 @@ def _obstacle_for(snapshot: FormedSnapshot, stored: Stored, target: Version) -> 
         evidence = f"no serving member can convert {stored} back"
         return Obstacle(Rule.NO_CODECS, evidence, (start(words=words),))
     converters = [member for member in readers if min(member.collections[name]) <= target]
-    # Any of them may be the one that converts, and all of them must write the older format.
+    # Any of these members may end up converting a document, and all of them must write the older
+    # format. So each needs a downgrade function for every format above `target`.
     irreversible = [
         format_
         for member in converters
@@ -145,6 +152,6 @@ def resumed_back_conversion(snapshot: Snapshot) -> ClusterRecord | None:
 
 
 def back_conversion_after_raise(record: ClusterRecord, acting: Version) -> BackConversion | None:
-    """Return what is left of a conversion back once the cluster has risen to `acting`."""
+    """Return the back conversion that remains after a raise to `acting`; None if that ends it."""
     back = record.back_conversion
     return back if back is not None and acting < back.origin else None

@@ -2,19 +2,20 @@
 
 Theory of operation: until the acting version rises, a platform can bring the previous release back
 without asking anybody. Members ask for that time with `bake_s`, a rollout with `--bake`, and the
-longest one applies (R50). The master keeps its state in the record, so that it outlives masters and
-all other members:
+longest time applies (R50). The state of the bake time is in the cluster record, so it survives a
+change of master, and the replacement of all members. The bake time
 
     begins       for each version, when every member has it and all programs are healthy
     is void      when an older release joins, or the store may have lost a member
     starts over  when the release is disturbed; `undisturbed` has that rule
     is over      after its time, or by an operator's command
 
-Members that join or leave with the same or a newer release do not affect it. Otherwise a service
-that is scaled or deployed every few minutes would never finish an upgrade.
+Members that join or leave with the same or a newer release do not affect the bake time. Otherwise a
+service that is scaled or deployed every few minutes would never finish an upgrade.
 
-A rollout stays open during the bake time, so that it can roll back. The time that it asks for is
-part of the rollout, because masters of all releases look for it there; see `rollout.timing`.
+A rollout stays open during the bake time, so that it can still roll back. Its `--bake` time is
+stored in the rollout, because masters with any release of peerupgrade look for it there; see
+`rollout.timing`.
 
 A silent node with an older release keeps the bake time from beginning until it is excluded. So the
 acting version rises no sooner than one bake time after that exclusion.
@@ -49,9 +50,11 @@ from peerupgrade.core.raising.undisturbed import (
 from peerupgrade.core.reasons.cluster_reasons import bake_time, requests_fail
 from peerupgrade.core.reasons.codes import Blocker
 
-# A release that was rolled back during an outage of the store needs a moment to join after it.
+# If the platform has rolled back during an outage of the store, the older release needs a moment to
+# join once the store is back.
 GRACE_MS = 10_000
-_WAITING_MAX = 32  # versions with a time of their own; they are in the cluster record
+# The cluster record tracks the bake time of at most this many later versions.
+_WAITING_MAX = 32
 _highest_level = attrgetter("highest_level")
 
 
@@ -66,12 +69,15 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
     if bake is not None and bake.version <= record.acting:
         return None, ""  # a master that knows no bake time has raised the version
     if target is None and record.is_raising and bake is not None and duration_ms:
-        # The raise is given up even if the older release leaves again before the floor has fallen.
+        # An older release has joined during the raise. A bake time that is not over makes the
+        # master withdraw the raise, even if that release leaves again before the floor has fallen.
         return (Bake(bake.version, now_ms, now_ms + duration_ms) if bake.is_over else bake), ""
     if target is None:
-        return None, _older_release(snapshot) if bake is not None else ""
+        return None, _older_release_setback(snapshot) if bake is not None else ""
     if record.is_raising and (bake is None or unhealthy_programs(snapshot)):
         return bake, ""  # an unhealthy program blocks the raise by itself (R33)
+    # Normally an older version keeps baking when a newer one arrives, and the cluster rises in
+    # steps. Where that would skip something, the bake time starts over for the newest version.
     # mutant: R50 commands
     if bake is None or (bake.version != target and not _can_rise_in_steps(snapshot)):
         bake, due = None, due_beginning(snapshot, target, None, now_ms)
@@ -84,20 +90,22 @@ def due_bake(snapshot: FormedSnapshot, now_ms: int, since_ms: int) -> tuple[Bake
             return None, due.setback
         if due.since_ms is None and record.bake is not None and not record.bake.is_over:
             return record.bake, ""
-        # A raise that has begun is given up, because its bake time is not over then.
+        # If a raise has begun, this fresh bake time makes the master withdraw it.
         return Bake(target, now_ms, now_ms + duration_ms), due.setback
     is_ready = not unready_members(snapshot)
-    bake = _up_to(bake, target)  # mutant: R50 rollback
+    # A version that was rolled back on some member must not keep the time that it has collected.
+    bake = _limited_to(bake, target)  # mutant: R50 rollback
     if is_ready and bake.starts[-1][0] < target and len(bake.later) < _WAITING_MAX:
+        # The newer version gets a start time of its own, because it has not run for as long.
         bake = replace(bake, later=(*bake.later, (target, now_ms)))  # mutant: R50 each
-    running = _running(bake, duration_ms)
+    running = _running_bake(bake, duration_ms)
     if running is not None and now_ms >= _passes_at_ms(snapshot, running, since_ms):
         return replace(running, is_over=True), ""
     return (bake if bake.is_over else running), ""
 
 
-def _up_to(bake: Bake, target: Version) -> Bake:
-    """Return the bake time without the versions above `target`, which a member lacks by now."""
+def _limited_to(bake: Bake, target: Version) -> Bake:
+    """Return the bake time without the versions above `target`, which some member now lacks."""
     starts: dict[Version, int] = {}
     for version, began_at_ms in bake.starts:
         starts.setdefault(min(version, target), began_at_ms)
@@ -105,7 +113,7 @@ def _up_to(bake: Bake, target: Version) -> Bake:
     return replace(bake, version=version, later=tuple(later))
 
 
-def _running(bake: Bake, duration_ms: int) -> Bake | None:
+def _running_bake(bake: Bake, duration_ms: int) -> Bake | None:
     """Return the bake time of the oldest version for which it is not over yet; or None."""
     starts = bake.later if bake.is_over else bake.starts
     if not starts:
@@ -128,7 +136,7 @@ def _has_commands(member: Member) -> bool:
     return any(phase.command in member.steps for phase in HookPhase)
 
 
-def _older_release(snapshot: FormedSnapshot) -> str:
+def _older_release_setback(snapshot: FormedSnapshot) -> str:
     """Say which members lack the version that was being baked; "" if there are none."""
     for version, names in groups.by_installed(snapshot):
         if version <= snapshot.record.acting:
@@ -142,19 +150,20 @@ def bake_after_raise(snapshot: Snapshot, record: FormedRecord) -> Bake | None:
     if bake is None or bake.version > record.floor:
         return bake
     later = tuple(start for start in bake.later if start[0] > record.floor)
-    return _running(replace(bake, is_over=True, later=later), bake_ms(snapshot))
+    return _running_bake(replace(bake, is_over=True, later=later), bake_ms(snapshot))
 
 
 def proven_version(record: ClusterRecord, lowest: Version) -> Version:
-    """Limit a raise to `lowest`, the oldest installed version, to the part that has been baked."""
+    """Return the version that a raise may reach, given `lowest`, the oldest installed one."""
     bake = record.bake
     if bake is None or not bake.is_over:
         return lowest
+    # A finished bake time vouches only for its own version, and not for one installed since.
     return min(lowest, bake.version)  # mutant: R50 version
 
 
 def is_baked(snapshot: Snapshot) -> bool:
-    """True unless a version that all members have still waits for the bake time of the members."""
+    """True unless the next version is still waiting for the bake time that members ask for."""
     record, target = snapshot.record, baked_version(snapshot)
     if record is None or target is None or record.floor == target:
         return True
@@ -182,7 +191,7 @@ def baked_level(snapshot: FormedSnapshot) -> int | None:
 
 def bake_deadlines_ms(snapshot: Snapshot, record: ClusterRecord, since_ms: int) -> Iterator[int]:
     """Yield the times at which the master may declare a bake time over."""
-    running = _running(record.bake, bake_ms(snapshot)) if record.bake is not None else None
+    running = _running_bake(record.bake, bake_ms(snapshot)) if record.bake is not None else None
     if running is not None:
         yield _passes_at_ms(snapshot, running, since_ms)
     if record.level_bake is not None:
@@ -195,6 +204,8 @@ def _passes_at_ms(snapshot: Snapshot, bake: Bake, since_ms: int) -> int:
     A new master waits a few seconds even if the time is up, because a node with an older release
     may be about to join. Its successors do not wait again, for each may be replaced just as soon.
     """
+    # `bake_due_ms` is when the first master took office after the end of the bake time. Counting
+    # from there keeps a series of short-lived masters from delaying the raise forever.
     if snapshot.bake_due_ms >= bake.ends_at_ms:  # mutant: R50 masters
         since_ms = min(since_ms, snapshot.bake_due_ms)
     return max(bake.ends_at_ms, since_ms + min(GRACE_MS, bake.ends_at_ms - bake.began_at_ms))

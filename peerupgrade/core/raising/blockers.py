@@ -1,12 +1,12 @@
 """What keeps the acting version from rising or being confirmed, and an upgrade from finishing.
 
-Theory of operation: the blockers are not a report about the decision, they are the decision. The
-acting version does not rise while `raise_blockers` returns anything. It counts as confirmed
-("settled") when `settle_blockers` is empty, and the store is trusted again when `verify_blockers`
-is. So `why` always agrees with what the master does.
+Theory of operation: the master decides by the same blockers that operators are shown. The acting
+version does not rise while `raise_blockers` returns anything. It counts as confirmed ("settled")
+when `settle_blockers` is empty, and the store is trusted again when `verify_blockers` is empty. So
+`why` always agrees with what the master does.
 
 The master asks only whether there is any blocker (`is_raise_blocked`, `has_settled`). In a cluster
-with a thousand members, a list of all would take most of its time.
+with a thousand members, listing all of them would take most of the master's time.
 """
 
 from __future__ import annotations
@@ -63,7 +63,8 @@ from peerupgrade.core.reasons.rollout_reasons import not_judged, raise_held, sti
 
 _FAILS_WITHIN_MS = 10_000  # a migration that is simply broken has failed by then
 JOINS_MS = 3000  # a node whose release is in use has joined an unverified store by then (R74)
-_RETURNS_LEVEL = 4  # older nodes would not tell their programs that a failed switch was given up
+# Below this protocol level, nodes would not tell their programs that a failed switch was aborted.
+_UNDO_DOWNGRADE_LEVEL = 4
 
 
 def lowest_installed(snapshot: Snapshot) -> Version | None:
@@ -128,7 +129,7 @@ def _is_blocking(record: FormedRecord, target: Version | None, member: Member) -
         or must_acknowledge(record, member)
         or must_confirm(record, member)
         or _has_unhealthy_program(member)
-        or _needs_newer(member, record, target)
+        or _needs_newer_target(member, record, target)
     )
 
 
@@ -141,7 +142,8 @@ def raise_target(snapshot: Snapshot, record: ClusterRecord) -> Version | None:
         return None
     if record.downgraded_from is None:
         return proven_version(record, lowest)
-    return min(lowest, record.downgraded_from)  # some members may still operate at that version
+    # After a downgrade, some members may still operate at the former version, so go no further.
+    return min(lowest, record.downgraded_from)
 
 
 def is_switch_refused(snapshot: Snapshot) -> bool:
@@ -160,7 +162,11 @@ def _refuses_downgrade(snapshot: Snapshot, record: ClusterRecord, member: Member
     member must support both versions until all have confirmed (R13).
     """
     came_from = record.downgraded_from
-    if came_from is None or record.level < _RETURNS_LEVEL or not must_confirm(record, member):
+    if (
+        came_from is None
+        or record.level < _UNDO_DOWNGRADE_LEVEL
+        or not must_confirm(record, member)
+    ):
         return False
     return _has_failed_to_switch(member) and raise_target(snapshot, record) == came_from
 
@@ -181,6 +187,8 @@ def is_switch_pending(snapshot: Snapshot, now_ms: int) -> bool:
         return False
     if not snapshot.verified or record.is_raising or not record.is_settled:
         return True
+    # Outdated entries can hide that all members have the new release. `--wait` would then return
+    # before the nodes have switched.
     # mutant: wait forgotten
     is_ahead = has_raise_ahead(snapshot) or _has_forgotten_upgrade(snapshot, record)
     return is_ahead and not any(raise_holds(record, now_ms))
@@ -247,7 +255,8 @@ def is_raise_blocked(snapshot: Snapshot, now_ms: int) -> bool:
 def are_hooks_blocked(snapshot: Snapshot, now_ms: int) -> bool:
     """True if something holds the `before` hooks, and the higher floor that must precede them.
 
-    That is all that holds the raise, except for probes that may be waiting for those hooks (R46).
+    Everything that blocks the raise counts, except for failing probes that may be waiting for those
+    hooks (R46).
     """
     waiting = awaiting_hooks(snapshot)
     if not waiting:
@@ -259,10 +268,11 @@ def are_hooks_blocked(snapshot: Snapshot, now_ms: int) -> bool:
 
 
 def awaiting_hooks(snapshot: Snapshot) -> frozenset[str]:
-    """Name the members whose probes do not hold the `before` hooks.
+    """Name the members whose failing probes do not block the `before` hooks.
 
-    A rollout judges its release by those very probes, and may be about to roll it back. And the
-    return from a downgrade leads to a version whose hooks have run before.
+    Such probes may be waiting for the work of a hook. During a rollout nobody is excused, because
+    the rollout judges its release by those very probes, and may be about to roll it back. The same
+    goes for the return from a downgrade, which leads to a version whose hooks have already run.
     """
     record = snapshot.record
     if record is None or record.rollout is not None or record.downgraded_from is not None:
@@ -286,14 +296,19 @@ def _raise_blockers(
         yield from verify_blockers(snapshot, now_ms)
         return
     yield from _settle_blockers(snapshot, candidates)
+    # After the raise, it would be too late to roll back a node that fails its checks (R46).
     yield from _unfinished_upgrades(snapshot, record)  # mutant: R46
-    if not _gives_up_back_conversion(snapshot, record):  # mutant: R89 abort
+    # A back conversion that cannot finish must not block the very raise that aborts it (R89).
+    if not _aborts_back_conversion(snapshot, record):  # mutant: R89 abort
         yield from _data_blockers(snapshot, record, now_ms)
     yield from raise_holds(record, now_ms)
-    if record.downgraded_from is None:  # else the cluster returns to a version that it has run
+    # The return from a downgrade needs no bake time, because the cluster has run that version.
+    if record.downgraded_from is None:
+        # Any other raise waits, so that the platform can still bring the old release back (R50).
         yield from bake_blockers(snapshot, now_ms)  # mutant: R50
     for node in awaited_nodes(snapshot, now_ms):
         yield members.expected_back(node, now_ms)
+    # An anonymous store may have forgotten a member, which needs time to show its receipts (R63).
     if record.is_raising and now_ms < witnesses_heard_at_ms(snapshot):  # mutant: R63
         yield cluster.anonymous_store(record, witnesses_heard_at_ms(snapshot) - now_ms)
     target = raise_target(snapshot, record)
@@ -301,26 +316,33 @@ def _raise_blockers(
         is_newer = any(crash.installed > record.acting for crash in snapshot.crashes)
         yield cluster.no_serving_member(record, snapshot.crashes if is_newer else ())
     else:
+        # After the raise, there may be documents that no member can convert (R88).
         yield from _format_blockers(snapshot, target)  # mutant: R88
     for member in candidates:
         yield from _member_blockers(member, record, target)
+    # A raise would commit the cluster to a release that crashes, or has never started (R33).
     yield from _program_blockers(candidates)  # mutant: R33
+    # A startup that needed only the hooks can still fail, and the old release must be able to
+    # return then (R68).
     yield from _unfinished_startups(snapshot)  # mutant: R68 hooks
 
 
-def _gives_up_back_conversion(snapshot: Snapshot, record: ClusterRecord) -> bool:
-    """True if the next raise leads to a version that reads what is not yet converted back (R89)."""
-    origin = None if record.open_notes else record.converting_back_from  # a lost migration holds it
+def _aborts_back_conversion(snapshot: Snapshot, record: ClusterRecord) -> bool:
+    """True if the next raise aborts a back conversion, by returning to the former version (R89)."""
+    # A lost migration blocks even this raise.
+    origin = None if record.open_notes else record.converting_back_from
     target = origin and raise_target(snapshot, record)
+    # A release below `origin` could not read the documents that are not converted back yet.
     return origin is not None and target is not None and target >= origin  # mutant: R89 between
 
 
 def _format_blockers(snapshot: FormedSnapshot, target: Version | None) -> list[Blocker]:
-    """Return why a raise to `target` would lock documents away, or why that is unknown (R88)."""
+    """Return why a raise to `target` would, or might, leave documents unreadable (R88)."""
     record = snapshot.record
     if target is None or target <= record.acting:
         return []
     uncounted = repartition_blockers(snapshot) if record.is_moving else partition_blockers(snapshot)
+    # A partition that was not counted may hold the very documents that no member can read.
     if uncounted and needs_all_counters(snapshot):  # mutant: R88 partition
         return uncounted
     return lockout_blockers(snapshot, target)
@@ -335,15 +357,17 @@ def _unfinished_startups(snapshot: FormedSnapshot) -> Iterator[Blocker]:
 def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
     """Yield a blocker for each order that keeps the acting version from rising.
 
-    That is an operator's hold, a freeze, or a rollout. For any of these, the master also gives up a
-    raise that has already begun.
+    That is an operator's hold, a freeze, or a rollout. For any of these, the master also withdraws
+    a raise that has already begun.
     """
     if record.hold is not None and not hold_ended(record, now_ms):
         yield cluster.hold(record)
     freeze = record.freeze_at(now_ms)
-    # The return from a downgrade that was refused is a way back, which no freeze stops.
+    # A freeze stops every raise, except for the return from a downgrade that a program has refused.
+    # That return only undoes a change.
     if freeze is not None and record.downgraded_from is None:  # mutant: S26 raise
         yield cluster.frozen(freeze)
+    # A raise during a rollback, for example, would lock out the release that is being restored.
     if record.rollout_holds_raise:  # mutant: turn back
         yield raise_held(record)
 
@@ -365,31 +389,34 @@ def _unfinished_upgrades(snapshot: Snapshot, record: ClusterRecord) -> Iterator[
         member = snapshot.members.get(turn.node)
         if member is not None and member.membership is MembershipState.SERVING:
             yield not_judged(turn)
+    # Failing requests and crashes are about to stop the rollout, and the raise must not come first.
     for name, seen in blamed_members(snapshot).items():  # mutant: R69 raise
         yield still_disturbed(snapshot.members[name], seen)
     target = lowest_installed(snapshot) if has_raise_ahead(snapshot) else None
     for member in groups.members_where(snapshot, is_in_doubt):
         progress, serves = member.turn_progress, member.membership is MembershipState.SERVING
         is_upgraded = progress is not None and progress.version in (rollout.version, target)
-        is_left_alone = member.id in rollout.skipped_set or rollout.turn_of(member.id)
+        is_skipped_or_in_turn = member.id in rollout.skipped_set or rollout.turn_of(member.id)
+        # The rollout may yet roll this node back, so the raise waits. A node in its turn, and one
+        # whose program is known to be unhealthy, get their blockers elsewhere.
         # mutant: R46 doubt
-        if serves and is_upgraded and not (is_left_alone or _has_unhealthy_program(member)):
+        if serves and is_upgraded and not (is_skipped_or_in_turn or _has_unhealthy_program(member)):
             yield members.program_unhealthy(member)
 
 
 def _member_blockers(member: Member, record: FormedRecord, target: Version | None) -> list[Blocker]:
     blockers = []
-    # A member that is away may return with an older release, which a raise would lock out.
-    if member.membership is MembershipState.AWAY:  # R19, R26; mutant: R26
+    # A member that is away may return with an older release, and a raise would lock it out (R26).
+    if member.membership is MembershipState.AWAY:  # mutant: R26
         blockers.append(members.away(member, record.acting))
     elif must_acknowledge(record, member):
         blockers.append(members.unresponsive(record, member))
-    if target is not None and _needs_newer(member, record, target):
+    if target is not None and _needs_newer_target(member, record, target):
         blockers.append(members.lowest_supported(member, target))
     return blockers
 
 
-def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -> bool:
+def _needs_newer_target(member: Member, record: FormedRecord, target: Version | None) -> bool:
     """True if a serving member does not support the version to which the cluster would rise."""
     is_beyond = target is not None and member.lowest.key > target.key > record.acting.key
     return is_beyond and member.membership is MembershipState.SERVING
@@ -397,6 +424,7 @@ def _needs_newer(member: Member, record: FormedRecord, target: Version | None) -
 
 def must_acknowledge(record: ClusterRecord, member: Member) -> bool:
     """True if this member has yet to acknowledge that the acting version will rise (R19)."""
+    # Without its answer, the others could switch while this member keeps the old behaviour.
     return member.acknowledged_revision < record.floor_revision and record.is_raising  # mutant: R19
 
 
@@ -447,17 +475,23 @@ def _settle_blockers(snapshot: Snapshot, candidates: Iterable[Member]) -> Iterat
 
 def must_confirm(record: ClusterRecord, member: Member) -> bool:
     """True if this member serves, so the cluster waits for it to confirm its switch (R13)."""
+    # Revisions are compared, and not versions, because a downgrade can bring a version back.
     if member.operating_revision >= record.raised_revision:  # mutant: R13
         return False
     if member.membership is not MembershipState.SERVING:
         return False  # it receives the acting version when it is admitted again
     # After lost writes, a member may be unable to operate until the data has been converted again.
+    # The conversion begins only once the cluster has settled, so each would wait for the other.
     # mutant: R13w
-    waits = member.operating is None and record.data is not None and member.lowest > record.data
-    return not waits
+    waits_for_conversion = (
+        member.operating is None and record.data is not None and member.lowest > record.data
+    )
+    return not waits_for_conversion
 
 
 def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> list[Blocker]:
+    """Return the conversions and lost migrations that must end before the next raise."""
+    # The next version may build on a lost migration, so an operator must decide on it first (R85).
     if record.open_notes:  # mutant: R85 raise
         is_due = record.is_conversion_due
         left = conversion_blockers(snapshot, now_ms, snapshot.collections.keys()) if is_due else []
@@ -465,8 +499,8 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
     if not record.is_conversion_due and record.converting_back_from is None:
         return []
     pending = [data.data_version_pending(record)]
-    # Only the master knows which final scans are over. They take a moment, and everything else may
-    # take days, so they are named only if nothing else is left.
+    # Only the master knows which final scans are over. The scans take only a moment, while other
+    # work may take days, so they are reported only if nothing else is left.
     others = conversion_blockers(snapshot, now_ms, snapshot.collections.keys())
     if others or hook_blockers(snapshot, now_ms):
         return others or pending
@@ -486,14 +520,18 @@ def conversion_blockers(
         return []
     if record.repartition is not None:
         return repartition_blockers(snapshot)
+    # A partition that does not answer may still have older documents (R38).
     blockers = partition_blockers(snapshot)  # mutant: R38 missing
     for collection in conversion_progress(snapshot, now_ms):
         if not collection.target:
             blockers += codec_blockers(snapshot, collection)
             continue
         if collection.left:
+            # If no member can convert these documents, "wait for the conversion" would be bad
+            # advice.
             stuck = converter_blockers(snapshot, collection)  # mutant: R88 wait
             blockers += stuck or [data.records_left(collection, record)]
+        # The counters show no older document, but only a complete scan counts as proof.
         elif not collection.view.parked and not audited >= set(collection.parts):  # mutant: R28d
             blockers.append(data.scan_pending(collection, record))
         blockers += data.parked(collection)
@@ -508,7 +546,9 @@ def repartition_blockers(snapshot: Snapshot) -> list[Blocker]:
         return []
     if record.is_moving:
         return [data.being_moved(change, snapshot.unmoved)]
+    # A partition that does not answer may still accept writes, which the move would miss.
     missing = partition_blockers(snapshot)  # mutant: R39 closed
+    # A member that does not know the new layout would not find the documents that have moved.
     return missing + [  # mutant: R39 informed
         members.not_informed(change, member)
         for member in members_by_name(snapshot)
@@ -524,14 +564,16 @@ def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     if record is None or record.job is None or record.open_notes:
         return []
     wanted = due_hooks(snapshot)
-    able = members_with_hooks(snapshot)
-    blockers = [data.hook_pending(hook, record, able) for hook in begun if not hook.state.finished]
+    capable = members_with_hooks(snapshot)
+    blockers = [
+        data.hook_pending(hook, record, capable) for hook in begun if not hook.state.finished
+    ]
     owed = [note for note in owed_notes(snapshot) if note.migration.hook.key not in snapshot.steps]
     absent = [note for note in owed if not runners(snapshot, note.migration)]
     blockers += note_blockers(snapshot, record, absent)
     named = {hook.state.version for hook in begun} | {note.migration.version for note in absent}
     blockers += [
-        data.hooks_not_begun(record.job.phase, version, record, able)
+        data.hooks_not_begun(record.job.phase, version, record, capable)
         for version in sorted(wanted - named)
     ]
     if has_both_kinds(snapshot, record.job):
@@ -559,6 +601,7 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     for member in members_by_name(snapshot) if formats else []:
         if member.lowest > formats[0]:
             blockers.append(data.too_old(member.id, member.lowest, formats[0]))
+        # The cluster would form at a version that cannot read the newest of these documents.
         if member.installed < formats[-1]:  # mutant: R38 formed
             blockers.append(data.too_new(member.id, member.installed, formats[-1]))
     return blockers
@@ -566,14 +609,14 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
 
 def partition_blockers(snapshot: Snapshot) -> list[Blocker]:
     """Return a blocker for each range of partitions of shared data that could not be read."""
-    series: list[list[int]] = []
+    ranges: list[list[int]] = []
     for partition in snapshot.missing_partitions:
-        if series and series[-1][1] == partition - 1:
-            series[-1][1] = partition
+        if ranges and ranges[-1][1] == partition - 1:
+            ranges[-1][1] = partition
         else:
-            series.append([partition, partition])
+            ranges.append([partition, partition])
     count = len(snapshot.partitions)
-    return [data.partitions_missing(first, last, count) for first, last in series]
+    return [data.partitions_missing(first, last, count) for first, last in ranges]
 
 
 def stored_formats(snapshot: Snapshot) -> list[Version]:
@@ -590,8 +633,8 @@ def stored_formats(snapshot: Snapshot) -> list[Version]:
 def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     """Return what keeps a store that may have lost writes from being trusted again (R16).
 
-    That is a waiting time, and each serving member that has not sent the store the state on its
-    disk, unless its lease has ended.
+    The store waits for the end of its quarantine. It also waits for each serving member to attach,
+    which means to send the state on its disk, unless the member's lease has ended.
     """
     if snapshot.record is None or snapshot.verified:
         return []
@@ -600,17 +643,23 @@ def verify_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
         blockers.append(cluster.store_unverified(snapshot, _quarantine_left_s(snapshot, now_ms)))
     # The record keeps the store's former identity until the first node has noticed the change.
     since_ms = now_ms if snapshot.record.identity else snapshot.unverified_since_ms
-    waiting = [member.id for member in members_by_name(snapshot) if _is_kept_out(snapshot, member)]
+    waiting = [
+        member.id
+        for member in members_by_name(snapshot)
+        if _is_refused_while_unverified(snapshot, member)
+    ]
     for member in members_by_name(snapshot):
-        serves = member.membership is MembershipState.SERVING  # others must be admitted anyway
+        # A member that does not serve is not awaited, because it needs a new admission anyway.
+        serves = member.membership is MembershipState.SERVING
         attached = member.verification == snapshot.quarantine_until_ms
+        # This member may be the only one that knows of a raise which the store has lost.
         if serves and not attached and not member.has_lease_ended(now_ms):  # mutant: R16b
             blockers.append(members.not_attached(member, since_ms, waiting))
     return blockers
 
 
-def _is_kept_out(snapshot: Snapshot, member: Member) -> bool:
-    """True if a node has waited for longer than one whose release is in use does (R74)."""
+def _is_refused_while_unverified(snapshot: Snapshot, member: Member) -> bool:
+    """True if a node is still on standby after the time in which it could have joined (R74)."""
     is_attached = member.verification == snapshot.quarantine_until_ms
     since_ms = max(member.joined_at_ms, snapshot.quarantine_ends_ms)
     has_waited = is_attached and member.changed_at_ms > since_ms + JOINS_MS
@@ -652,7 +701,10 @@ def version_blockers(snapshot: Snapshot, expected: AbstractSet[str] = frozenset(
 
 
 def _back_conversion_blockers(snapshot: FormedSnapshot, now_ms: int) -> list[Blocker]:
-    """Return what a conversion back waits for. Its hold and the older release are intended."""
+    """Return what a back conversion waits for.
+
+    The hold and the members with the older release are not reported, because they are intended.
+    """
     record, found = snapshot.record, _data_blockers(snapshot, snapshot.record, now_ms)
     master = snapshot.members.get(record.master)
     if master is not None and master.reversible is None:
@@ -684,7 +736,8 @@ def all_blockers(
     differ = lowest_installed(snapshot) != highest_installed(snapshot)
     unfinished = versions or differ or is_changing
     hooks = hook_blockers(snapshot, now_ms)
-    if record.is_settled and record.data == record.acting:  # else the conversion waits for them
+    # While a conversion is due, its own blockers include those of the partitions.
+    if record.is_settled and record.data == record.acting:
         hooks += repartition_blockers(snapshot) or partition_blockers(snapshot)
     if not unfinished and record.hold is None:
         # A member that joined after the raise had settled may not have confirmed yet.

@@ -1,13 +1,15 @@
-"""When a contraction may run that no migration hook has run.
+"""Decides when a contraction may run if no migration hook is going to run it.
 
 Theory of operation: a contraction removes something from a database that only older releases need.
-Normally a migration hook runs it, and the raise before that hook proves that those releases are
-gone. But a database can owe a contraction for which no hook will ever be due: the cluster has
-formed at its version, as at the adoption of peerupgrade or on a new store; a backup of the database
-was restored; or the contraction was added to a version that is already active.
+Normally a migration hook runs the contraction, and the raise before that hook proves that the older
+releases are gone. But a database can have a pending contraction for which no hook will ever be due.
+That happens if the cluster has formed at the contraction's version, as on a new store or in the
+deploy that adds peerupgrade. It also happens if a backup of the database was restored, or if the
+contraction was added to a version that is already active.
 
-No raise proves anything then, and at the adoption the old processes are not even members. So the
-contraction waits for a bake time in which all members have it; see `schema_bake`.
+In these cases no raise proves anything. In the deploy that adds peerupgrade, the old processes are
+not even members. So the contraction waits for a bake time in which all members have it; see
+`schema_bake`.
 """
 
 from __future__ import annotations
@@ -55,10 +57,12 @@ class ContractionLimits(Struct, frozen=True):
             bake time is not over; or None.
         skipped: The version and name of each migration hook that ended before it reported all its
             work as done, because an operator skipped it.
-        is_divided: Whether a member that is not newer than this one has other contractions. A raise
-            then proves nothing, because one may have been added to a version after its deploy.
+        is_divided: Whether another member, whose release is not newer than this member's, has a
+            different set of contractions. A raise then proves nothing, because a contraction may
+            have been added to a version after its deploy.
         halt: Why no contraction may run now.
-        doubt: Why an older release may still run, unless a hook has proved that it is gone.
+        doubt: Why an older release may still be running, which does not matter if a raise has
+            proved that it is gone.
     """
 
     now_ms: int
@@ -80,6 +84,8 @@ def contraction_limits(
     The snapshot must have all hooks, because a skipped contraction stays skipped for good.
     """
     schema = announcement(database, fingerprint)
+    # A hook that has finished without doing all its work was skipped by an operator. Its
+    # contractions must not run later as a catch-up.
     skipped = (  # mutant: skipped drop
         (hook.version, hook.name)
         for hook in snapshot.steps.values()
@@ -91,22 +97,26 @@ def contraction_limits(
         data=snapshot.record.data,
         epoch=snapshot.record.epoch,
         members=frozenset(snapshot.members),
-        bake_wait=partial(_baking, snapshot, schema),
+        bake_wait=partial(_bake_wait, snapshot, schema),
         skipped=frozenset(skipped),
         is_divided=_is_divided(snapshot, schema),
-        halt=_halt(snapshot),
-        doubt=_doubt(snapshot, schema),
+        halt=_cluster_halt(snapshot),
+        doubt=_old_release_doubt(snapshot, schema),
     )
 
 
-def _doubt(snapshot: FormedSnapshot, schema: str) -> Wait | None:
-    if wait := _baking(snapshot, schema, 0):
+def _old_release_doubt(snapshot: FormedSnapshot, schema: str) -> Wait | None:
+    """Return why an older release may still be running; None if it can be assumed to be gone."""
+    if wait := _bake_wait(snapshot, schema, 0):
         return wait
-    # Only for ephemeral nodes is a bake time of 0 a choice, and not the default.
+    # Nodes that are not ephemeral have no bake time by default, so their 0 is no permission to drop
+    # columns. If the version has never risen, processes without a node may still be using them.
     # mutant: adoption
-    is_chosen = bake_ms(snapshot) or all(member.ephemeral for member in snapshot.members.values())
+    is_bake_time_chosen = bake_ms(snapshot) or all(
+        member.ephemeral for member in snapshot.members.values()
+    )
     if (
-        is_chosen
+        is_bake_time_chosen
         or snapshot.record.raised_at_ms
         or schema in valid_bakes(snapshot, snapshot.now_ms)
     ):
@@ -117,20 +127,24 @@ def _doubt(snapshot: FormedSnapshot, schema: str) -> Wait | None:
     )
 
 
-def _baking(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | None:
+def _bake_wait(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | None:
     """Return why a release has not passed its bake time, which began no sooner than `since_ms`."""
     named = partial(groups.join_members, snapshot)
+    # A release with other contractions may still use what this one removes.
     if others := rivals(snapshot, schema):  # mutant: rival schema
         return Wait(f"a release with other migrations runs on {named(others)}")
+    # An unhealthy release may have to be rolled back, and the old one needs its columns then.
     if unhealthy := groups.names_where(snapshot, is_unhealthy):  # mutant: unhealthy drop
         return Wait(f"the program is unhealthy on {named(unhealthy)}")
-    if wait := _time_left(snapshot, schema, since_ms):
+    if wait := _remaining_bake_time(snapshot, schema, since_ms):
         return wait
+    # The same holds for a release that is still starting, because its startup may fail (R68).
     starting = unready_members(snapshot) | waiting_startups(snapshot)  # mutant: R68 contraction
     return Wait(f"the program has not started on {named(starting)}") if starting else None
 
 
-def _time_left(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | None:
+def _remaining_bake_time(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | None:
+    """Return why the bake time of the contractions has not elapsed; None if it has."""
     bake = valid_bakes(snapshot, snapshot.now_ms).get(schema)
     if not bake_ms(snapshot) or (bake is not None and bake.ended_at_ms > since_ms):
         return None
@@ -145,6 +159,7 @@ def _time_left(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | N
             " peerupgrade"
         )
     until_ms = found.since_ms + bake_ms(snapshot)
+    # Only a whole bake time without a disturbance shows that the release is here to stay (R67).
     if snapshot.now_ms >= until_ms:  # mutant: R67
         return None
     if setback := found.setback or bake.setback:
@@ -153,25 +168,35 @@ def _time_left(snapshot: FormedSnapshot, schema: str, since_ms: int) -> Wait | N
 
 
 def _is_divided(snapshot: FormedSnapshot, schema: str) -> bool:
-    alike = (member.installed for member in snapshot.members.values() if schema in member.steps)
-    newest = max(alike, default=snapshot.record.acting)
+    """True if members disagree about the contractions; see `ContractionLimits.is_divided`."""
+    releases = (member.installed for member in snapshot.members.values() if schema in member.steps)
+    newest = max(releases, default=snapshot.record.acting)
+    # A newer release is expected to have other contractions, so only the other members count.
     # mutant: divided
     return any(snapshot.members[name].installed <= newest for name in rivals(snapshot, schema))
 
 
-def _halt(snapshot: FormedSnapshot) -> Wait | None:
+def _cluster_halt(snapshot: FormedSnapshot) -> Wait | None:
+    """Return why no contraction at all may run now; None if nothing forbids them."""
     record = snapshot.record
+    # The store may have lost a hold, or a member with an older release.
     if not snapshot.verified:  # mutant: halt unverified
         return Wait("the store is not verified")
+    # The older release is about to return, both while a downgrade is requested and until it
+    # settles.
     # mutant: halt downgrade, halt downgraded
     if record.downgrade is not None or record.downgraded_from is not None:
         return Wait("a downgrade is in progress")
+    # A hold keeps a rollback possible, and a contraction would end that.
     if record.hold is not None:  # mutant: halt hold
         return Wait("the acting version is held")
+    # A pause stops conversions and migrations, and a contraction changes data just as they do.
     if record.pause is not None:  # mutant: halt pause
         return Wait("the conversion of data is paused")
-    if record.open_notes:  # it may need what a contraction removes; mutant: R85 contraction
+    # A migration that may have to run again could need what the contraction removes (R85).
+    if record.open_notes:  # mutant: R85 contraction
         return Wait(f"the {record.open_notes[0].migration} may have yet to run")
+    # A freeze promises that nothing is upgraded, which includes the schema.
     if freeze := record.freeze_at(snapshot.now_ms):  # mutant: halt freeze
         return Wait("a freeze is in force", freeze.ends_at_ms)
     return None

@@ -1,4 +1,4 @@
-"""Which changes of members can lead to the next decision.
+"""Tells the master which changes of members it can ignore while it waits.
 
 Every member reports several times during a raise. If the master looked at all members after each
 report, a raise would cost the square of their number. So while it waits, it remembers the members
@@ -48,7 +48,8 @@ def awaited_members(snapshot: Snapshot) -> frozenset[str] | None:
     if _depends_on_every_member(snapshot, record):
         return None
     if record.is_raising:
-        # Members that wait for the hooks may not report again before the master has run those.
+        # Members whose probes wait for the `before` hooks are not awaited. They may have nothing
+        # new to report until the master has run those hooks.
         blocking = blocking_names(snapshot) - awaiting_hooks(snapshot)
         return (blocking or None) if record.is_settled else None
     if not record.is_settled:
@@ -125,23 +126,25 @@ def may_allow_decision(snapshot: Snapshot, name: str, changed: Member | None) ->
     known = snapshot.members.get(name)
     if runnable_jobs(changed) != (runnable_jobs(known) if known is not None else ()):
         return True
+    # A failing job must move to another node now, and not only at the master's next read (R78).
     if any(run.state is JobState.FAILING for run in changed.process.runs or ()):  # mutant: R78 late
         return True
     if snapshot.stopped and changed.is_upgraded_in_place and known is None:
         return True  # the stopped nodes may be expected back now (R70)
+    # If the member left before the master had noted its migration, that would be skipped (R86).
     if _changes_migrations(record, known, changed):  # mutant: R86 at once
         return True
-    least = record.floor if known is None else known.installed
-    if changed.installed < least:
+    oldest_expected = record.floor if known is None else known.installed
+    if changed.installed < oldest_expected:
         return True
     if changed.lease_ms and (known is None or _lease_of(known) != _lease_of(changed)):
         return True  # the end of its lease may be the next deadline
-    speaks_more = known is not None and known.highest_level < changed.highest_level
-    return record.upgrade is None and (speaks_more or changed.installed > record.acting)
+    has_higher_level = known is not None and known.highest_level < changed.highest_level
+    return record.upgrade is None and (has_higher_level or changed.installed > record.acting)
 
 
 def _changes_migrations(record: FormedRecord, known: Member | None, changed: Member) -> bool:
-    """True if the notes about migrations must follow a member's change, before it may leave."""
+    """True if a member's change affects the notes about migrations in the cluster record."""
     if known is not None and (known.steps, known.installed) == (changed.steps, changed.installed):
         return False
     is_noted = any(note.member == changed.id for note in record.migration_notes)

@@ -14,13 +14,14 @@ progress. It takes two commits, that is, writes of the master to the store:
 The replicas confirm the first commit before the second one. Otherwise a failover could restore a
 newer document that had been deleted. The newer software is still installed, and the master would
 raise the acting version again immediately. So the second commit also sets a hold, an order that the
-version must not rise. Or it begins the rollout of the older version, which has the same effect
-until its end.
+version must not rise. Alternatively, that commit begins the rollout of the older version, which
+keeps the version from rising for as long as it lasts.
 
 If the newer release has failed and runs nowhere, nobody can finish its upgrade. The downgrade then
-does not wait for that, and `before` hooks do not forbid it, because the older release could also
-have returned right after them (R61). Documents and migrations still do. The same holds if the
-version rose for a startup that has not succeeded, whatever else runs (R68).
+does not wait for the end of the upgrade. Nor do `before` hooks forbid the downgrade, because the
+older release could also have returned right after those hooks (R61). Newer documents and migrations
+still forbid it. The same rules apply if the version rose for a startup that has not succeeded,
+whatever else runs (R68).
 
 An operator can have newer documents converted back instead; see `back_conversion`.
 
@@ -75,7 +76,8 @@ from peerupgrade.core.refusals import unverified_error
 
 AGAIN_AFTERWARDS = wait("repeat this command once that has ended")
 _CONVERT_BACK = fix("add --convert-back, which loses what the older format cannot hold")
-_FINAL = (Rule.HOOK_HAS_RUN, Rule.NEWER_DOCUMENTS)  # waiting does not remove these obstacles
+# Waiting does not remove these obstacles.
+_PERMANENT_RULES = (Rule.HOOK_HAS_RUN, Rule.NEWER_DOCUMENTS)
 
 
 def unverified_obstacle(snapshot: Snapshot) -> Obstacle:
@@ -100,6 +102,7 @@ def obstacles(
     record = snapshot.record
     if not snapshot.verified:
         return [unverified_obstacle(snapshot)]
+    # A second downgrade would overwrite the version from which the documents are being converted.
     if record.converting_back_from is not None:  # mutant: R89 twice
         evidence = f"shared data is being converted back to {record.acting}"
         ways = (wait("wait for its end; peerupgrade data show shows the progress"),)
@@ -109,24 +112,26 @@ def obstacles(
         return [
             Obstacle(Rule.NOT_LOWER, evidence, (fix(f"use a version older than {record.acting}"),))
         ]
+    # If nobody operates, nobody can finish the upgrade, so the downgrade must not wait for it
+    # (R61).
     has_no_operating_member = _has_no_operating_member(snapshot)  # mutant: R61
     has_failed = has_no_operating_member or is_paused_for_startup(record)
-    may_give_up = has_failed or (converts_back and _only_converts(snapshot))
+    may_abort_upgrade = has_failed or (converts_back and _is_only_conversion_left(snapshot))
     return [
         *_activity_obstacles(
             snapshot,
             record,
             has_no_operating_member=has_no_operating_member,
-            may_give_up=may_give_up,
+            may_abort_upgrade=may_abort_upgrade,
         ),
         *_member_obstacles(snapshot, target, has_no_operating_member=has_no_operating_member),
         *(conversion_obstacles if converts_back else _document_obstacles)(snapshot, target),
         *_hook_obstacles(snapshot, target, has_failed=has_failed),
-        *_forgotten_migration(snapshot),
+        *_forgotten_migration_obstacles(snapshot),
     ]
 
 
-def _only_converts(snapshot: FormedSnapshot) -> bool:
+def _is_only_conversion_left(snapshot: FormedSnapshot) -> bool:
     """True if the members have nothing left to do but the conversion, which may never succeed."""
     record = snapshot.record
     has_newer = (highest_installed(snapshot) or record.acting) > record.acting
@@ -148,14 +153,19 @@ def _has_no_operating_member(snapshot: FormedSnapshot) -> bool:
 
 
 def _activity_obstacles(
-    snapshot: Snapshot, record: ClusterRecord, *, has_no_operating_member: bool, may_give_up: bool
+    snapshot: Snapshot,
+    record: ClusterRecord,
+    *,
+    has_no_operating_member: bool,
+    may_abort_upgrade: bool,
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
         yield Obstacle(
             Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedies_to_end(record.rollout)
         )
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
-    if (is_upgrading or record.is_raising or record.data != record.acting) and not may_give_up:
+    is_unfinished = is_upgrading or record.is_raising or record.data != record.acting
+    if is_unfinished and not may_abort_upgrade:
         above = [
             member.id for member in snapshot.members.values() if member.installed != record.acting
         ]
@@ -213,7 +223,8 @@ def _member_obstacles(
                 f"{member.id} supports {member.lowest} and newer, not {target}",
                 (fix(f"install a version on {{nodes}} that supports {target}", member.id),),
             )
-        # A late host serves nobody, and waits for this very downgrade to choose its release.
+        # A host that is catching up serves nobody. It waits for this very downgrade to learn which
+        # release it must install.
         if member.installed < target and not member.catches_up:
             yield Obstacle(
                 Rule.INSTALLED_BELOW_TARGET,
@@ -223,10 +234,12 @@ def _member_obstacles(
 
 
 def _document_obstacles(snapshot: FormedSnapshot, target: Version) -> Iterator[Obstacle]:
+    """Yield an obstacle for each group of documents that the release `target` cannot read."""
     record, ways = snapshot.record, [fix_instead(snapshot.record.acting)]
     newer = [one for one in newer_documents(snapshot, target) if not is_left_over(record, one)]
-    hindrances = obstacles(snapshot, target, converts_back=True) if newer else []
-    if not any(obstacle.rule in _FINAL for obstacle in hindrances):
+    # Suggest --convert-back only if no permanent obstacle would remain with that option.
+    with_conversion = obstacles(snapshot, target, converts_back=True) if newer else []
+    if not any(obstacle.rule in _PERMANENT_RULES for obstacle in with_conversion):
         ways.append(_CONVERT_BACK)
     for stored in newer:
         yield Obstacle(
@@ -243,9 +256,10 @@ def _hook_obstacles(
 ) -> Iterator[Obstacle]:
     """Yield an obstacle for each version whose hooks rule out a downgrade to `target`.
 
-    Hooks cannot be undone. Those of the versions above `target`, up to `acting`, count if the store
-    says that they have run. So do the functions that a member has registered for such a version,
-    because reaching the version has made them due.
+    Hooks cannot be undone. A hook matters if its version is above `target` and not above the acting
+    version. It counts as run if the store says so. It also counts if a member has merely registered
+    it, because reaching its version has made it due. With `has_failed`, the newer release has
+    failed, and its `before` hooks are ignored (R61).
     """
     hooks = {
         (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
@@ -253,8 +267,8 @@ def _hook_obstacles(
     record = snapshot.record
     hooks |= {(HookPhase.MIGRATION, note.migration.version) for note in record.open_notes}
     # The store has every migration that has begun since the raise, unless it has lost writes.
-    knows_all = has_failed and record.data <= target and not record.may_have_lost_hooks
-    for member in () if knows_all else snapshot.members.values():
+    is_store_complete = has_failed and record.data <= target and not record.may_have_lost_hooks
+    for member in () if is_store_complete else snapshot.members.values():
         hooks |= {
             (str(phase), version)
             for phase in HookPhase
@@ -272,7 +286,7 @@ def _hook_obstacles(
             yield Obstacle(Rule.HOOK_HAS_RUN, evidence, (fix_instead(version),))
 
 
-def _forgotten_migration(snapshot: FormedSnapshot) -> Iterator[Obstacle]:
+def _forgotten_migration_obstacles(snapshot: FormedSnapshot) -> Iterator[Obstacle]:
     """Yield an obstacle if the store may have lost what the last `migration_command` has said."""
     record, phase = snapshot.record, HookPhase.MIGRATION
     if not record.may_have_lost_hooks or record.completion is None:
@@ -353,11 +367,15 @@ def check_obstacles(found: Sequence[Obstacle]) -> None:
     """Refuse a downgrade if there are any obstacles to it."""
     if not found:
         return
-    # All obstacles must be removed, unless one is final, or its way ends with another attempt.
-    final = [obstacle for rule in _FINAL for obstacle in found if obstacle.rule == rule]
+    # Normally the advice chains the first remedy of each obstacle, because all must be removed. But
+    # the remedies of a permanent obstacle stand alone, and so does one that already has a next
+    # step.
+    permanent = [
+        obstacle for rule in _PERMANENT_RULES for obstacle in found if obstacle.rule == rule
+    ]
     first, *others = dict.fromkeys(obstacle.ways[0] for obstacle in found)
-    ways = (final or found)[0].ways
-    if others and not (final or first.then):
+    ways = (permanent or found)[0].ways
+    if others and not (permanent or first.then):
         ways = (first.before(*others),)
     raise Refusal("; ".join(obstacle.evidence for obstacle in found), found[0].rule, *ways)
 
@@ -389,9 +407,9 @@ def lower_acting(
     hold, an order that it must not rise, prevents that. If a rollout of the older version follows,
     the rollout has the same effect. Then no hold is set, so that the next upgrade is not delayed.
 
-    Unless the cluster `has_nodes` other than observers, that rollout ends at once, and the first
-    node to start may have the newer release. So the cluster gets the hold for a release that was
-    given up, which ends by itself as soon as a node has another one.
+    `has_nodes` is false if all members are observers. The rollout then ends at once, and the first
+    node to start may have the newer release. So the cluster gets the hold for a rejected release,
+    which ends by itself as soon as a node has another release.
     """
     requested = record.downgrade
     assert requested is not None

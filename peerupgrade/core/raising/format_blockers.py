@@ -31,9 +31,10 @@ def raise_depends_on_counters(snapshot: Snapshot) -> bool:
 
 
 def needs_all_counters(snapshot: FormedSnapshot) -> bool:
-    """True if the members could read no document that some collection of theirs may have.
+    """True if members declare a collection whose formats are all above the acting version.
 
-    The collection is either new, or has lost its old formats. Only its counters can tell.
+    Such a collection is either new, or the release has dropped its old formats and cannot read its
+    documents. Only the counters of all partitions can tell which.
     """
     members = snapshot.members.values()
     names = {name for member in members for name, formats in member.collections.items() if formats}
@@ -42,7 +43,7 @@ def needs_all_counters(snapshot: FormedSnapshot) -> bool:
 
 @once_for_each
 def lockout_blockers(snapshot: FormedSnapshot, target: Version) -> list[Blocker]:
-    """Return a blocker for the documents that a raise to `target` would lock away."""
+    """Return a blocker for the documents that no member could convert after a raise to `target`."""
     since_ms = _upgrade_began_ms(snapshot)
     return [
         data.format_missing(target, one, since_ms) for one in unconvertible_at(snapshot, target)
@@ -90,7 +91,8 @@ def converter_blockers(snapshot: Snapshot, collection: CollectionProgress) -> li
 def codec_blockers(snapshot: Snapshot, collection: CollectionProgress) -> list[Blocker]:
     """Return the blockers of a collection for which no member has a format of the acting version.
 
-    It need not block at all after a downgrade, because the conversion does not concern it (R89).
+    After a downgrade there may be none, because a collection that the older release does not know
+    is not converted (R89).
     """
     if not is_formed(snapshot):
         return []
@@ -98,8 +100,10 @@ def codec_blockers(snapshot: Snapshot, collection: CollectionProgress) -> list[B
     own = [stored for stored in stored_documents(snapshot) if stored.collection == name]
     newer = [stored for stored in own if stored.is_newer_than(record.acting)]
     if back is not None and not back.is_over:
+        # The older release never reads a kept collection, so it need not wait for its documents.
         owed = [] if name in back.kept else newer  # mutant: R89 kept
         return [data.no_converter(stored, "", record) for stored in owed]
+    # A downgrade has left all these documents alone. They must not block the upgrade to a fix.
     if record.downgrades and newer == own:  # mutant: R89 hotfix
         return []
     is_in_use = bool(declared_formats(snapshot.members.values(), name))

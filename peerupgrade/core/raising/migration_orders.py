@@ -30,6 +30,7 @@ def order_migration(snapshot: Snapshot, order: MigrationOrder) -> DecideMigratio
     if not snapshot.verified:
         raise unverified_error()
     if is_formed(snapshot) and (note := _undecided_note(snapshot, order)):
+        # A migration may build on an older one that is lost, too, so that one is decided first.
         if not order.is_done:  # mutant: R85 order
             _check_sequence(snapshot, migration)
         return _decision(snapshot, order, note)
@@ -49,6 +50,7 @@ def _check_sequence(snapshot: FormedSnapshot, migration: Migration) -> None:
 
 
 def _undecided_note(snapshot: FormedSnapshot, order: MigrationOrder) -> MigrationNote | None:
+    """Return the note of the migration that an order is about, if it awaits such an order."""
     record, migration = snapshot.record, order.migration
     if has_finished(snapshot, migration):
         return None

@@ -24,9 +24,15 @@ _Part = TypeVar("_Part", bound="Struct | None")
 
 
 def is_due(step: ForwardStep, record: ClusterRecord, now_ms: int) -> bool:
-    """True unless a master has moved the waits for a step, which every node notices by itself."""
-    # An earlier step may have left a later time than `after_ms`, if the clock has gone back since.
+    """True if no master has moved the waits for this step of the clock yet.
+
+    Every node notices a step by itself, so a new master may know of a step that its predecessor has
+    already handled.
+    """
+    # `stepped_at_ms` is when the waits were last moved. It may be above `after_ms` because of an
+    # earlier step, if the clock has gone back since. So only a time from after this step counts.
     is_new = record.stepped_at_ms <= step.after_ms + step.least_ms
+    # Without `is_new`, the master would move the waits again in every decision.
     return is_new and step.after_ms + STEP_MS < now_ms  # mutant: R96 once
 
 
@@ -40,12 +46,15 @@ def after_step_forward(snapshot: Snapshot, step: ForwardStep, now_ms: int) -> Cl
     assert record is not None
     rollout = record.rollout
     if rollout is not None and (rollout.turn_ended_at_ms or rollout.strategy.bake_ms):
-        # Its waits also count from the latest start or crash, which only the store could move.
+        # A rollout's waits also count from the latest start or crash of a member. Only the store
+        # could move those times, so the latest one is copied into the rollout, where the master can
+        # move it.
         others_ms = [member.joined_at_ms for member in snapshot.members.values()]
         others_ms += [crash.at_ms for crash in snapshot.crashes]
         began_ms = max(rollout.turn_ended_at_ms, rollout.started_at_ms, *others_ms)
         record = replace(record, rollout=replace(rollout, turn_ended_at_ms=began_ms))
-    # Otherwise the floor keeps its time, by which hooks of earlier attempts are recognised.
+    # The time of the floor is moved only while an anonymous store's wait counts from it. Otherwise
+    # it must stay, because it tells the hooks of this raise from those of earlier attempts.
     if witnesses_heard_at_ms(snapshot) > step.after_ms:
         record = _moved(record, move, "floor_at_ms")
     return replace(_with_moved_waits(record, move), stepped_at_ms=now_ms)
@@ -53,7 +62,8 @@ def after_step_forward(snapshot: Snapshot, step: ForwardStep, now_ms: int) -> Cl
 
 def after_step_back(record: ClusterRecord, now_ms: int) -> ClusterRecord | None:
     """Return the record without times in the future; None if it has none."""
-    if max(_beginnings_ms(record)) <= now_ms + STEP_MS:  # a master's estimate may run ahead
+    # Small differences are no step, because a master's estimate of the store's clock may run ahead.
+    if max(_beginnings_ms(record)) <= now_ms + STEP_MS:
         return None
 
     def move(at_ms: int) -> int:
@@ -96,6 +106,7 @@ def _with_moved_waits(record: ClusterRecord, move: _Move) -> ClusterRecord:
 
 
 def _moved(part: _Part, move: _Move, *names: str) -> _Part:
+    """Return a part of the record with `move` applied to the times in the named fields."""
     if part is None:
         return part
     return replace(part, **{name: move(getattr(part, name)) for name in names})

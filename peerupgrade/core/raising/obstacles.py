@@ -10,7 +10,7 @@ from peerupgrade.core.model.ways import A_WORKING_RELEASE, Way, Ways, in_words, 
 
 
 class Obstacle(Struct, frozen=True):
-    """One reason why the cluster cannot return to an older version, with the ways on from it."""
+    """One reason why the cluster cannot return to an older version, with its remedies."""
 
     rule: Rule
     evidence: str
@@ -18,7 +18,7 @@ class Obstacle(Struct, frozen=True):
 
     @property
     def remedy(self) -> str:
-        """The ways on, in words."""
+        """The remedies, in words."""
         return in_words(self.ways)
 
 

@@ -63,6 +63,8 @@ def withdrawal_blockers(snapshot: Snapshot) -> list[Blocker]:
         return []
     if not record.withdrawn_revision:
         return []
+    # A member that is away, or is on standby and does not operate, shows no provisional behaviour.
+    # Any other member might still send messages that the older release cannot read.
     return [  # mutant: R37 floor
         not_withdrawn(record, member)
         for member in map(snapshot.members.__getitem__, sort_naturally(snapshot.members))

@@ -13,9 +13,10 @@ one division of the data into partitions.
    copy is durable, the old document is removed.
 4. The old layout is empty, and the change *ends*.
 
-There is no way back after the second phase, so a store that has lost one of the later phases
-repeats it, with the same numbers. Layouts have different keys, so nothing of an earlier change is
-in the way. Conversions wait for the end, because they could miss documents that are being moved.
+The change cannot be rolled back after the second phase, so a store that has lost one of the later
+phases repeats it, with the same numbers. Layouts have different keys, so nothing of an earlier
+change is in the way. Conversions wait for the end, because they could miss documents that are being
+moved.
 """
 
 from __future__ import annotations
@@ -46,9 +47,11 @@ class ChangePartitions(Struct, frozen=True):
 def change_partitions(snapshot: Snapshot, command: ChangePartitions) -> SetRepartition:
     """Return the request to the store that announces another number of partitions.
 
-    The master then moves the data to the new ones. Raises: ConfigError: The number is not between 1
-    and `PARTITIONS_MAX`. RefusedError: The cluster has this number, or another change is in
-    progress.
+    The master then moves the data to the new partitions.
+
+    Raises:
+        ConfigError: The number is not between 1 and `PARTITIONS_MAX`.
+        RefusedError: The cluster has this number, or another change is in progress.
     """
     record, to = snapshot.record, command.partitions
     if not 1 <= to <= PARTITIONS_MAX:

@@ -1,13 +1,15 @@
-"""The bake time of contractions that no raise has cleared (R67).
+"""How long to wait before a column is dropped, if no raise marks the moment (R67).
 
-Theory of operation: members announce which contractions they have for each database. While one of
-them waits, and all have the same, the master keeps the beginning of their bake time in the record.
-So it outlives workers and masters.
+Theory of operation: each member announces which contractions it has for each database. While a
+member waits to run a contraction, and all members have the same contractions, the master keeps an
+entry with the beginning of their bake time in the cluster record. So the bake time survives
+restarts of workers, and changes of master.
 
-Unlike the bake time of a raise, it must not run on while nobody watches. At the adoption of
-peerupgrade, the previous release has no node, so a rollback leaves no trace except that the cluster
-is empty. A master with an older release of peerupgrade does not watch either. So the master renews
-the entry a few times in each bake time, and an entry that was not renewed is void.
+Unlike the bake time of a raise, this one must not keep running while nobody watches the release. In
+the deploy that adds peerupgrade, the previous release has no node, so a rollback leaves no trace
+except that the cluster is empty. A master with an older release of peerupgrade does not watch
+either. So the master renews the entry a few times in each bake time, and an entry that was not
+renewed is void.
 """
 
 from __future__ import annotations
@@ -24,8 +26,8 @@ from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.raising.undisturbed import bake_ms, due_beginning
 
 _PREFIX = "database "
-_VALID_MS_MIN = 5_000  # for an election, however short the bake time is
-_RENEWALS = 3  # within the time for which an entry is valid
+_VALID_MS_MIN = 5_000  # an entry must survive an election, however short the bake time is
+_RENEWALS = 3  # how often an entry is renewed within the time for which it is valid
 
 
 def announcement(database: str, fingerprint: str) -> str:
@@ -37,7 +39,7 @@ def announcement(database: str, fingerprint: str) -> str:
 
 
 def rivals(snapshot: Snapshot, schema: str) -> frozenset[str]:
-    """Return the members that have other contractions than those of the announcement `schema`."""
+    """Return the members whose contractions for the same database differ from `schema`."""
     database = schema.rpartition(" ")[0]
     return frozenset(
         name
@@ -55,17 +57,22 @@ def awaited_schemas(snapshot: Snapshot) -> frozenset[str]:
 def valid_bakes(snapshot: FormedSnapshot, now_ms: int) -> Mapping[str, SchemaBake]:
     """Return the stored entries that still count, by their announcements."""
     bakes, oldest_ms = snapshot.record.schema_bakes, now_ms - _valid_ms(snapshot)
+    # If nobody has renewed an entry, the cluster may have been empty because of a rollback.
     watched = [bake for bake in bakes if bake.renewed_at_ms > oldest_ms]  # mutant: R67 unwatched
-    # The store may have lost a member since then, and an older master leaves the entries in place.
+    # An entry is also void if the store was verified after its renewal, because the store may have
+    # lost a member. The master deletes such entries, but one with an older peerupgrade does not.
     verified_ms = snapshot.record.verification
     watched = [bake for bake in watched if not bake.renewed_at_ms < verified_ms <= now_ms]
+    # A member with other contractions may be the previous release, which has returned.
     # mutant: R67 rollback
     return {bake.schema: bake for bake in watched if not rivals(snapshot, bake.schema)}
 
 
 def due_schema_bakes(snapshot: FormedSnapshot, now_ms: int) -> tuple[SchemaBake, ...]:
     """Return the entries that the cluster record should have now."""
-    if groups.names_where(snapshot, is_unhealthy):  # even by a check that holds back no raise
+    # Any unhealthy program cancels these bake times, even if its health is not required for a
+    # raise.
+    if groups.names_where(snapshot, is_unhealthy):
         return ()
     stored, due = valid_bakes(snapshot, now_ms), []
     awaited = awaited_schemas(snapshot) if bake_ms(snapshot) else frozenset()

@@ -1,14 +1,18 @@
 """Decides how far an upgrade may go while the application of a node is starting (R33, R68).
 
-A release that fails in its own startup must not raise the acting version. But an application may
-wait for the upgrade in its startup, and would then wait for itself. The node is sure of such a wait
-only in its own methods. After 20 seconds, a startup is *slow*, and the cluster also goes on as far
-as the application *can* be waiting. It does not beside an older member: no such wait could end
-then, and a rollout would take the next node down while this one does not serve yet.
+Theory of operation: a release that fails in its own startup must not raise the acting version, so a
+startup holds the upgrade back. But an application may wait for the upgrade in its startup, which
+would be a deadlock. The node knows of such a wait for certain only if the application calls
+`wait_settled` or `wait_migrated`. For other waits it has to guess. After 20 seconds, a startup
+counts as *slow*, and the cluster takes the steps that the application *could* be waiting for.
 
-Migrations wait for the end of the startup, which some programs never report. So other signs end it,
-too. An integration is sure to report the end, so its startup keeps the chance to fail. A startup
-that shows no sign may be hanging, so time alone never ends it.
+That guess is not made while a member still has an older release. The version could not rise then
+anyway, and a rollout would take the next node down while this one does not serve yet.
+
+Migrations wait for the end of the startup, which some programs never report. So the node also takes
+other signs for the end; see `TRANSITIONS`. An integration always reports the end, so its startup
+does not count as a success before that, and can still fail. A startup that shows no sign may be
+hanging, so time alone never ends it.
 """
 
 from __future__ import annotations
@@ -33,7 +37,7 @@ class Phase(IntEnum):
     HOLDS_ALL = auto()
     ALLOWS_HOOKS = auto()
     ALLOWS_RAISE = auto()
-    ALLOWS_ALL = auto()  # but an end of the process is still a failed startup
+    ALLOWS_ALL = auto()  # if the process ends in this phase, the startup has still failed
     SUCCEEDED = auto()
     NOT_EXPECTED = auto()
 
@@ -45,12 +49,13 @@ class Sign(Enum):
     SLOW_AND_WATCHING = auto()  # it still asks for the version, or has an `on_acting` callback
     WAITS_FOR_VERSION = auto()  # in `wait_settled`
     WAITS_FOR_DATA = auto()  # in `wait_migrated`
-    HAS_WAITED = auto()  # one of those calls ended 20 seconds ago
-    WORKS_AFTER_RAISE = auto()  # it has kept asking for 20 seconds at the new version
+    HAS_WAITED = auto()  # `wait_settled` or `wait_migrated` returned 20 seconds ago
+    WORKS_AFTER_RAISE = auto()  # it has kept asking for the version, 20 s after the raise
     REPORTED = auto()
 
 
-# The phase to which a sign leads: if the program reports its startup, and if an integration does.
+# The phase to which a sign leads. The first phase of each pair applies if the program reports its
+# own startup, and the second if an integration reports it.
 TRANSITIONS: dict[Sign, tuple[Phase, Phase]] = {
     Sign.SLOW_BESIDE_HOOK: (Phase.ALLOWS_HOOKS, Phase.ALLOWS_HOOKS),
     Sign.SLOW_AND_WATCHING: (Phase.ALLOWS_RAISE, Phase.ALLOWS_RAISE),
@@ -64,7 +69,10 @@ _NEEDS = {Phase.ALLOWS_HOOKS: StartupNeed.HOOKS, Phase.ALLOWS_RAISE: StartupNeed
 
 
 class Startup:
-    """The state machine. Its owner sets `has_asked` when the application asks for the version."""
+    """Tracks the phase of one application's startup.
+
+    The owner of this object sets `has_asked` when the application asks for the version.
+    """
 
     def __init__(self) -> None:
         self.has_asked = False
@@ -83,26 +91,26 @@ class Startup:
         self._is_integrated |= is_integrated
 
     def forget(self) -> None:
-        """Expect no startup, because the node has stopped, or the startup is the parent's."""
+        """Expect no startup, because the node has stopped, or this process is a forked child."""
         self._phase = Phase.NOT_EXPECTED
 
     def see(self, sign: Sign) -> None:
-        """Advance to the phase that the table gives."""
+        """Advance to the phase that `TRANSITIONS` gives for a sign, but never go back."""
         if (phase := TRANSITIONS[sign][self._is_integrated]) > self._phase:
             self._phase = phase
 
     def wait_ended(self, now_s: float, *, has_waited: bool) -> None:
-        """Note the end of a wait. Without `has_waited`, its version had been reached before."""
+        """Note that a wait for the upgrade has ended. `has_waited` is false if it did not block."""
         if has_waited or not self._is_integrated:
             self._waited_s = min(self._waited_s, now_s)
 
     def tick(self, now_s: float) -> None:
-        """Let time pass."""
+        """Notice when 20 seconds have passed since the application's first wait ended."""
         if self.is_pending and now_s >= self._waited_s + SLOW_S:
             self.see(Sign.HAS_WAITED)
 
     def judge_slow(self, now_s: float, snapshot: FormedSnapshot | None, *, listens: bool) -> None:
-        """Look for signs in a slow startup. `listens` says that it has an `on_acting` callback."""
+        """Look for signs in a slow startup. `listens` means there is an `on_acting` callback."""
         self._keeps_working |= self.has_asked and not self._is_integrated
         has_risen = snapshot and is_upgrade_due(snapshot) and not has_raise_ahead(snapshot)
         self._risen_s = min(self._risen_s, now_s) if has_risen else now_s
@@ -153,8 +161,12 @@ def is_upgrade_due(snapshot: FormedSnapshot) -> bool:
 
 
 def _possible_wait(snapshot: FormedSnapshot, *, watches: bool) -> Sign | None:
+    """Return the sign that a slow startup may be waiting for the upgrade; None if it cannot be."""
+    # While a member has an older release, the version cannot rise anyway. A sign would only let a
+    # rollout take the next node down while this one is still starting.
     if not has_raise_ahead(snapshot):  # mutant: startup limit
         return None
+    # Slowness alone must not raise the version. The application must show an interest in it.
     if watches:  # mutant: startup timer
         return Sign.SLOW_AND_WATCHING
     hooks = (hook_versions(member, HookPhase.BEFORE) for member in snapshot.members.values())

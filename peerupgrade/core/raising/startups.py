@@ -1,8 +1,8 @@
 """What the cluster does for an application that may be waiting for it in its startup (R68).
 
-Theory of operation: a startup holds the acting version back, so one that waits for the upgrade
-would wait for itself. Its node therefore reports how far the cluster may go (`StartupNeed`). That
-is no proof that the release works. So the raise that is made for a startup also pauses all
+Theory of operation: a startup holds the acting version back, so a startup that waits for the
+upgrade would deadlock. Its node therefore reports how far the cluster may go (`StartupNeed`). Such
+a report is no proof that the release works. So the raise that is made for a startup also pauses all
 migrations, conversions and contractions, just as an operator can. The pause outlives the process,
 nodes of all releases respect it, and a downgrade stays possible for as long as it lasts.
 """
@@ -27,7 +27,7 @@ def waiting_startups(snapshot: Snapshot) -> frozenset[str]:
 
 
 def startups_before_raise(snapshot: FormedSnapshot) -> list[Member]:
-    """Return the members that have needed only the `before` hooks, once those have run."""
+    """Return the starting members that allow only the `before` hooks, once those have run."""
     names = groups.grouped(snapshot, _need).get(StartupNeed.HOOKS)
     if not names or not snapshot.record.is_raising or due_hooks(snapshot):
         return []
@@ -36,6 +36,7 @@ def startups_before_raise(snapshot: FormedSnapshot) -> list[Member]:
 
 def pause_at_raise(snapshot: FormedSnapshot, now_ms: int) -> Hold | None:
     """Return the pause that the record gets together with a higher acting version."""
+    # Without a pause, migrations would rule out a downgrade for a release that may never start.
     names = waiting_startups(snapshot)  # mutant: R68
     return snapshot.record.pause or (Hold(min(names), _REASON, now_ms) if names else None)
 
@@ -52,6 +53,7 @@ def has_startup_succeeded(snapshot: FormedSnapshot) -> bool:
         return False
     if waiting_startups(snapshot) or unready_members(snapshot):
         return False
+    # A member that was already running says nothing about the startup that caused the pause.
     return any(  # mutant: R68 other
         member.id == pause.by or member.joined_at_ms > pause.at_ms
         for member in snapshot.members.values()

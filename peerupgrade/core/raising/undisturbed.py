@@ -1,17 +1,17 @@
 """Since when a release has run undisturbed: the one rule behind every bake time (R50, R58, R69).
 
 Theory of operation: four steps cannot be taken back. They are a raise, a new protocol level, the
-end of a rollout and a contraction. Each waits until all members have had what it needs for a whole
-bake time, so each has its own beginning in the store. Only this module decides what that beginning
-is still worth:
+end of a rollout and a contraction. Each step waits until all members have been ready for it for a
+whole bake time, so each has its own start time in the store. Only this module decides how
+disturbances affect that start time:
 
     an unhealthy program         No time counts until it is healthy again.
     requests that mostly fail    No time counts until they mostly succeed again.
     a crash loop                 The time counts from its latest crash.
 
-The store cannot see why a process has vanished, so one crash proves nothing. Neither do many at
-once, as when a machine with all its workers is lost. What marks a crash loop is the succession: a
-member that was started after a crash soon crashes, too.
+The store cannot see why a process has vanished, so one crash proves nothing. Neither do many
+crashes at once, as when a machine with all its workers is lost. What marks a crash loop is the
+succession: a member that was started after a crash soon crashes, too.
 
 Crashes and failed requests can have causes outside the release, so `bake end` overrules them. A
 health check is the program's own word, and is not overruled. The crashes and failed requests of an
@@ -40,7 +40,7 @@ _bake_ms = attrgetter("bake_ms")
 
 
 class Undisturbed(Struct, frozen=True):
-    """The answer of the rule.
+    """Since when a release has run undisturbed, and what has last disturbed it.
 
     Attributes:
         since_ms: The time on the store's clock from which the bake time counts; None if no time
@@ -71,13 +71,16 @@ def undisturbed(
     `was_ended` says that an operator has ended the bake time. The members in `ignored` are those
     that a rollout has left out.
     """
+    # Time in which a program is unhealthy is no evidence that its release works (R50).
     if unhealthy := unhealthy_programs(snapshot) - ignored:  # mutant: R50 unhealthy
         return Undisturbed(None, f"{groups.join_members(snapshot, unhealthy)} turned unhealthy")
     if was_ended:
         return Undisturbed(began_ms)
+    # A release can pass all its probes, and still answer most requests with errors (R69).
     if failing := failing_requests(snapshot, ignored):  # mutant: R69
         return Undisturbed(None, failing)
     crash = _repeated_crash(snapshot, release, bake_ms(snapshot))
+    # A crashed member is replaced by a healthy one, so health alone would miss a crash loop (R58).
     if crash is not None and began_ms < crash.at_ms:  # mutant: R58
         setback = f"{crash.installed} keeps crashing, most recently on {crash.id}"
         return Undisturbed(crash.at_ms, setback)
@@ -92,18 +95,20 @@ def due_beginning(
     *,
     was_ended: bool = False,
 ) -> Undisturbed:
-    """Return the beginning that the master should store in place of `began_ms`, which may be None.
+    """Return the start of a bake time that the master should store in place of `began_ms`.
 
-    A bake time begins only when all members are ready. After a crash it begins now, because the
-    release may not have run at all since then.
+    `began_ms` is None if no bake time is running. A bake time begins only when all members are
+    ready. After a crash it begins now, because the release may not have run at all since then.
     """
     found = undisturbed(snapshot, release, began_ms or 0, was_ended=was_ended)
     if found.since_ms is None:
         return found
     if began_ms is None:
         return Undisturbed(None if unready_members(snapshot) else now_ms)
-    is_set_back = began_ms < found.since_ms <= now_ms  # the store's clock may have jumped back
-    return Undisturbed(now_ms, found.setback) if is_set_back else Undisturbed(began_ms)
+    # A crash that seems to lie in the future is ignored, because the store's clock may have jumped
+    # back. It would otherwise restart the bake time in every decision.
+    has_crashed_since = began_ms < found.since_ms <= now_ms
+    return Undisturbed(now_ms, found.setback) if has_crashed_since else Undisturbed(began_ms)
 
 
 def unhealthy_programs(snapshot: Snapshot) -> frozenset[str]:
@@ -153,8 +158,10 @@ def blamed_members(snapshot: Snapshot) -> Mapping[str, str]:
         return {}
     rollout = snapshot.record.rollout
     before = rollout.failing_before
+    # If most members failed before the rollout began, blaming its release would stop a hotfix.
     if before is None or 2 * len(before) > len(snapshot.members):  # mutant: R69 outage
         return {}
+    # Probes alone would let a release that answers only errors reach every node (R69).
     disturbed = disturbed_members(snapshot, rollout.version)  # mutant: R69 rollout
     unblamed = rollout.skipped_set.union(before) if disturbed else ()
     return {name: seen for name, seen in disturbed.items() if name not in unblamed}
@@ -166,11 +173,14 @@ def _repeated_crash(snapshot: Snapshot, oldest: Version, within_ms: int) -> Cras
     That is the crash of a member that ran for less than `within_ms`, and was started after another
     member with its release had crashed.
     """
-    # A member is excluded up to one lease after its own has ended, and a raise must not slip in.
+    # A member whose lease has ended counts as crashed right away. Its exclusion can take another
+    # lease, and a raise must not slip through in that time.
     lapsed = groups.members_where(snapshot, _has_lapsed, snapshot.now_ms)  # mutant: R58 lapsed
     noted = (*snapshot.crashes, *(crash_of(member, snapshot.now_ms) for member in lapsed))
     crashes = [crash for crash in noted if crash is not None and crash.installed >= oldest]
     first_ms = min((crash.seen_at_ms for crash in crashes), default=0)
+    # A single loss proves nothing, so the member must have joined after the first crash. And one
+    # that has run for a whole bake time has proved the release, whatever ended it.
     repeated = [  # mutant: R58 once, R58 old
         crash
         for crash in crashes

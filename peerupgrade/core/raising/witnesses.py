@@ -1,8 +1,10 @@
 """The wait of a raise on an anonymous store, for nodes that know of lost writes (R63).
 
-Such a store may have lost the only member with the older release, and only that member can tell. So
-the floor must stand until every node has had time to show its receipts. Whatever the store loses
-from then on, the floor has kept older releases out. If it loses the floor, the master can tell.
+Theory of operation: an anonymous store does not notice its own failover. It may have forgotten the
+only member with the older release, and only that member, the "witness", can tell. So after the
+floor has risen, the raise waits until every node has had time to show its receipts. A later loss
+does no harm, because the floor has refused older releases in the meantime. If the store loses the
+floor itself, the master notices.
 """
 
 from __future__ import annotations
@@ -10,7 +12,8 @@ from __future__ import annotations
 from peerupgrade.core.model.receipts import is_anonymous
 from peerupgrade.core.model.snapshot import Snapshot, once_for_each
 
-_HEARD_WITHIN_MS = 6000  # a node reports a floor that stands, and checks in every five seconds
+# Nodes check in every five seconds, and also report a floor that has stood for a second.
+_HEARD_WITHIN_MS = 6000
 
 
 @once_for_each
@@ -19,7 +22,9 @@ def witnesses_heard_at_ms(snapshot: Snapshot) -> int:
     record = snapshot.record
     if record is None or not record.is_raising or not is_anonymous(snapshot.identity):
         return 0
-    # As in a quarantine, a node that is cut off has suspended itself when its lease has ended.
+    # A node that is cut off cannot show its receipts, but suspends itself when its lease ends. So
+    # the raise also waits for the longest lease, as a quarantine does. Ephemeral nodes serve on
+    # anyway.
     # mutant: R63 lease
     leases_ms = [member.lease_ms for member in snapshot.members.values() if not member.ephemeral]
     return record.floor_at_ms + max([_HEARD_WITHIN_MS, *leases_ms])
