@@ -52,7 +52,7 @@ def look(made, *errors):
     """What the state is after each answer."""
     states = []
     for error in errors:
-        made.probe_answered(0.0, made._call, error)
+        made.probe_answered(0.0, made._probe_number, error)
         states.append(made.membership.health.state)
     return states
 
@@ -100,7 +100,9 @@ def test_only_changes_are_reported_to_the_store():
 def told(made, now, error):
     """What the store is told after an answer, and that it was."""
     asked = [
-        one for one in made.probe_answered(now, made._call, error) if isinstance(one, CallStore)
+        one
+        for one in made.probe_answered(now, made._probe_number, error)
+        if isinstance(one, CallStore)
     ]
     made.membership.calls._pending = None
     for one in asked:

@@ -55,7 +55,7 @@ def run_by_agent(bake_ms=0, **probing):
 
 def fails_probes(made, now_s):
     for _ in range(3):
-        made.probe_answered(now_s, made._call, "no such column")
+        made.probe_answered(now_s, made._probe_number, "no such column")
     return made.membership.health
 
 

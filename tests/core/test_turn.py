@@ -267,7 +267,7 @@ def back(turn_progress=BACK, acknowledged=GIVEN):
 
 
 def probed(made, now, error=""):
-    made.prober.probe_answered(now, made.prober._call, error)
+    made.prober.probe_answered(now, made.prober._probe_number, error)
 
 
 def test_a_member_returns_only_with_a_healthy_program():

@@ -1,13 +1,14 @@
 """How a member acknowledges to the master that the acting version is about to rise.
 
 Theory of operation: before the acting version rises, the master writes a cluster record that
-changes nothing but the admission floor, the oldest release that may join. It continues when every
-member has acknowledged that announcement (R19). No member acts on the floor, and the next record
-usually follows within milliseconds. So a member acknowledges the announcement immediately, and
-saves only that next record.
+changes nothing but the admission floor, the oldest release that may join. The master continues when
+every member has acknowledged that announcement (R19). No member acts on the floor, and the next
+record usually follows within milliseconds. So a member acknowledges the announcement immediately,
+and saves only that next record.
 
 If the raise takes longer, the announcement is saved and reported like any other record. Then the
-store knows about it, for `why` and for another master, and a lost message does no harm.
+store has a record of it, so that `why` and the next master can see the acknowledgement, and a lost
+message does no harm.
 """
 
 from __future__ import annotations
@@ -17,8 +18,9 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model.record import ClusterRecord
 
-_USUAL_S = 1.0  # how long the members normally need to acknowledge a raise, at most
-_LEVEL = 2  # masters below this protocol level do not understand direct acknowledgements
+_USUAL_S = 1.0  # the longest time that members normally need to acknowledge a raise
+# Masters below this protocol level do not understand direct acknowledgements.
+_DIRECT_ACK_LEVEL = 2
 
 
 class Announcement(Struct, frozen=True):
@@ -34,6 +36,7 @@ class Announcement(Struct, frozen=True):
 
     def is_overdue(self, now_s: float) -> bool:
         """True if an announced raise takes so long that its record should be saved after all."""
+        # The direct acknowledgement is sent only once, so losing it would stall the raise.
         return now_s >= self.at_s + _USUAL_S  # mutant: R19c
 
 
@@ -45,8 +48,9 @@ def only_announces_raise(saved: ClusterRecord | None, record: ClusterRecord) -> 
 
     Such a record only bars older releases from joining, and changes nothing that a member acts on.
     """
-    if saved is None or not record.is_raising or record.level < _LEVEL:
+    if saved is None or not record.is_raising or record.level < _DIRECT_ACK_LEVEL:
         return False
+    # All other fields are compared, because a record with any other change must be saved at once.
     return saved == replace(  # mutant: R19d
         record,
         revision=saved.revision,

@@ -14,7 +14,7 @@ _RETRY = Backoff(0.2, 2.0)
 
 @dataclass(slots=True)
 class Calls:
-    """Numbers the requests, so that a late reply is told from the one that is awaited.
+    """Numbers the requests, so that a late reply is not mistaken for the awaited one.
 
     Attributes:
         must_read: Whether the cluster record must be read before any other request.
@@ -48,7 +48,7 @@ class Calls:
         return request
 
     def back_off(self, rng: Rng) -> float:
-        """Return the seconds to wait after a failure, which grow with each further one."""
+        """Note a failure, and return the seconds to wait. The pause grows with each failure."""
         self.must_read, self._retries = True, self._retries + 1
         return _RETRY.pause_s(self._retries) * rng.uniform(0.5, 1.0)
 

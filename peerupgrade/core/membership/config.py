@@ -14,7 +14,7 @@ from peerupgrade.core.model.versions import Version
 
 
 class _OwnProfile(Profile, frozen=True, kw_only=True):
-    """The defaults of this release, where `Profile` has those of the oldest one."""
+    """A `Profile` with the defaults of this release of peerupgrade, and not of the oldest one."""
 
     highest_level: int = HIGHEST_LEVEL
     has_own_program: bool = True  # False for an agent, whose program runs beside it
@@ -45,7 +45,7 @@ class NodeConfig(_OwnProfile, frozen=True):
     # Whether no node can have persisted state of this cluster, so a new record needs no quarantine.
     is_new_cluster: bool = False
     continues: bool = False  # whether an agent has replaced another one in the same process
-    # Whether the store is embedded, and was stopped in order before this start.
+    # Whether the store is embedded, and had a graceful stop before this start.
     is_store_intact: bool = False
     linger_ms: int = 0  # how long it holds its place for a successor when it leaves (R52)
     is_worker: bool = False  # whether a server, which must not wait for the store, has started it
@@ -80,7 +80,8 @@ class NodeConfig(_OwnProfile, frozen=True):
             if versions
         }
         for phase in HookPhase:
-            # Older masters know only the phase, and hand over for it.
+            # Masters with an older peerupgrade look only at the key of the phase when they decide
+            # to hand their role to a member with hooks. So a command is announced under both keys.
             if phase.command in self.steps:
                 announced[str(phase)] = announced[phase.command] = (self.installed,)
         return announced

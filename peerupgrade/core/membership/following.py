@@ -1,8 +1,9 @@
 """Brings the store, the disk and the program in line with what the node knows.
 
-A newer record is always applied in the same order, however it arrived: it is saved to disk (R11),
-the application's callbacks run, operations of the previous version drain (R15), and the node
-confirms. Only the beginning of a raise is acknowledged before it is saved; see `announcement`.
+Theory of operation: a newer record is always applied in the same steps, however it arrived. It is
+saved to disk (R11), the application's callbacks run, operations of the previous version drain
+(R15), and the node confirms. Only the beginning of a raise is acknowledged before it is saved; see
+`announcement`.
 """
 
 from __future__ import annotations
@@ -62,18 +63,22 @@ class Follower:
         own = self._own
         if own.calls.is_busy or not own.persisted_state.token or own.disk.blocks_requests:
             return []
-        leaves_blindly = own.leaves and own.store_failed_s is not None
+        # The disk is told about a leave before the store is. But if the store is down, the node may
+        # never get to leave, and should still be a member at its next start. So it first waits for
+        # the store to answer a read.
+        leaves_without_store = own.leaves and own.store_failed_s is not None
         confirmed = own.confirmed_release
-        if confirmed != own.disk.newest.confirmed and not own.saving and not leaves_blindly:
+        if confirmed != own.disk.newest.confirmed and not own.saving and not leaves_without_store:
             return own.disk.save(replace(own.disk.newest, confirmed=confirmed))
-        request = ReadRecord() if leaves_blindly else self._next_request()
+        request = ReadRecord() if leaves_without_store else self._next_request()
         if request is None:
             return [] if own.leaves is None else [Stopped()]
         if isinstance(request, Wait):
             return [own.timers.set(Timer.RETRY_STORE, now + _POLL_S)]
         if isinstance(request, Leave) and own.persisted_state.confirmed is not None:
-            # Wait until the disk is writable. Otherwise the next start could take itself for a
-            # member.
+            # The node must not leave while its disk still says that it is a member, or its next
+            # start would let the program run unconfirmed. So it waits until the disk is writable
+            # again.
             return []
         if isinstance(request, WrongStore):
             assert own.view is not None
@@ -105,12 +110,14 @@ class Follower:
     def save_turn_progress(self, progress: TurnProgress) -> list[Effect]:
         """Save the progress of this node's upgrade. It takes effect once it is on disk."""
         state = replace(self._own.disk.newest, turn_progress=progress)
-        if progress.is_restoring and progress.is_over:  # so this is no installation by hand
+        # A rollback has restored the older release. If the node remembered the newer one,
+        # `may_catch_up` would take that for an installation by hand (R84).
+        if progress.is_restoring and progress.is_over:
             state = replace(state, newest_release=None)
         return self._own.disk.save(state)
 
     def saved(self, now: float, state: PersistedState) -> list[Effect]:
-        """Switch if that is due and tell the store, unless a newer state is being saved by now."""
+        """Act on a state that has reached the disk, unless a newer one is being saved by now."""
         own = self._own
         if state != own.disk.wanted:
             return []
@@ -139,8 +146,8 @@ class Follower:
     def save_record(self, record: ClusterRecord) -> list[Effect]:
         """Save a cluster record to disk if it is newer; it is applied once it is there.
 
-        An exception is a record that only announces a rise of the acting version. That one is first
-        acknowledged to the master, and saved only if the rise takes long.
+        An exception is a record that only announces a rise of the acting version. Such a record is
+        first acknowledged to the master, and saved only if the rise takes long.
         """
         own = self._own
         if own.saving:
@@ -179,9 +186,10 @@ class Follower:
         """Return the node's state to save, with `record` as its cluster record if that is allowed.
 
         The state is returned unchanged unless the node serves and the record is newer. The record
-        must also come from a store that has not been checked for lost writes since it last
-        confirmed the node's membership, unless the store `has_admitted` the node with it (R74). It
-        must not lower the acting version, except by a downgrade (R10).
+        must also name the same verification of the store as the node's last confirmation (R24).
+        That check is skipped with `has_admitted`, which says that an unverified store has just
+        admitted the node with this record (R74). Finally, the record must not lower the acting
+        version, except by a downgrade (R10).
         """
         own = self._own
         if (
@@ -211,12 +219,16 @@ class Follower:
         """Switch the program to the acting version that the node has saved, if it may do so now."""
         own = self._own
         record = own.persisted_state.record
+        # The record on disk may be outdated, so the node does not act on it before its admission
+        # (R20).
         if not own.may_operate or record is None or record.acting is None:  # mutant: R20
             return []
         if own.switch.switching is not None or own.saving:
             return []
+        # A node that has stopped for new software must not resume because of a broadcast. The store
+        # must first admit it with its new versions (R20).
         if own.registration.admit_again and own.operating is None:  # mutant: R20f
-            return []  # the store must admit it again first (R20)
+            return []
         reason = incompatibility(own.config, record)
         if reason:
             return own.suspend(NodeState.SUSPENDED, reason)
@@ -229,7 +241,8 @@ class Follower:
     def prepare_unconfirmed(self, *, is_new_program: bool = False) -> list[Effect]:
         """Let the program run at the last known acting version while the store is unavailable.
 
-        With `is_new_program`, a turn has replaced the program, so it must be told in any case.
+        With `is_new_program`, a turn has replaced the program, so the callbacks run even if the
+        version has not changed.
         """
         own = self._own
         record, last = (own.persisted_state.record or own.peer_record, own.switch.last)
@@ -266,7 +279,8 @@ class Follower:
         if own.switch.previous is not None and owed_switch(own.switch, newest) is not None:
             effects += own.disk.save(replace(newest, owed_from=None))
         effects += self.adopt_acting_version()
-        # The switch itself is reported when the older operations have ended (R15).
+        # The switch itself is reported only when the older operations have ended (R15). But the
+        # store should learn right away that an earlier failure is over.
         return effects + self.request_next(now) if had_failed else effects
 
     def switch_failed(self, now: float, attempt: int, error: str) -> list[Effect]:
@@ -302,7 +316,7 @@ class Follower:
         return self.request_next(now)
 
     def report_schema(self, now: float, event: ContractedEarly | ContractionWaits) -> list[Effect]:
-        """Tell operators of a contraction that came too early or waits, or withdraw that report."""
+        """Report a contraction that has run too early or is waiting, or withdraw such a report."""
         if isinstance(event, ContractedEarly):
             failure = SwitchFailure(SwitchObstacle.EARLY_CONTRACTION, event.revision)
             self._own.contracted = failure.text if event.revision else ""

@@ -7,7 +7,7 @@ Theory of operation: there are three sources, and the worst result counts.
               again. A flapping program is unhealthy, too: among the latest answers, the share of
               successes must reach a ratio.
     program   (R33) A program that the agent runs is healthy once it has run for `healthy_after_s`,
-              and has answered a probe if it has any. When it exits, it is unhealthy until then.
+              and has passed a probe if it has any. An exit makes it unhealthy until both hold.
               Exits are counted from the last intended start. If it exited soon after its start, it
               must run for twice as long as it did then: otherwise, one that crashes again and
               again would be healthy in between.
@@ -64,18 +64,18 @@ class Supervision(Struct, frozen=True):
 
 @dataclass(slots=True)
 class Prober:
-    """Decides whether the node's program is healthy, and has changes reported to the store."""
+    """Decides whether the node's program is healthy, and reports changes to the store."""
 
     probing: Probing | None
     membership: Membership
     timers: Timers
     supervision: Supervision | None = None
     exits: int = 0  # unexpected exits since the program's last intended start
-    restarts: int = 0  # since the agent was started
-    _call: int = 0
-    _failures: int = 0  # consecutive ones
+    restarts: int = 0  # restarts of the program since the agent was started
+    _probe_number: int = 0
+    _failures: int = 0  # consecutive failed probes
     _successes: int = 0
-    _answers: tuple[bool, ...] = ()  # the latest ones, since the first success
+    _answers: tuple[bool, ...] = ()  # the latest probe results, from the first success on
     _probe_state: HealthState = HealthState.UNKNOWN
     _probe_note: str = ""
     _probe_error: str = ""  # the error of the last failed probe
@@ -85,9 +85,9 @@ class Prober:
     _last_exit: str = ""
     _starting_note: str = STILL_STARTING
     _reported_s: float = 0.0
-    _judged: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # the result of the checks
-    _is_drained: bool = False  # for a planned stop of its agent
-    _failures_in_turn: int = 0  # consecutive ones, since the node has left service for its turn
+    _check_result: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # from a rollout's checks
+    _is_drained: bool = False  # whether it was drained for a planned stop of its agent
+    _failures_in_turn: int = 0  # consecutive failed probes since the node left service for its turn
     _down_in: str = ""  # see `Health`
 
     @property
@@ -128,14 +128,15 @@ class Prober:
 
     def send_probe(self) -> list[Effect]:
         """Return the effect that runs the next health probe of the program."""
-        self._call += 1
-        return [RunProbes(self._call)]
+        self._probe_number += 1
+        return [RunProbes(self._probe_number)]
 
     def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
         """Record the result of the latest health probe; `error` is "" if it succeeded."""
         probing = self.probing
+        # A late answer to an earlier probe may come from a program that was replaced since.
         # mutant: health late
-        if probing is None or self.membership.health is None or call != self._call:
+        if probing is None or self.membership.health is None or call != self._probe_number:
             return []
         self._failures = self._failures + 1 if error else 0
         self._successes = 0 if error else self._successes + 1
@@ -144,7 +145,7 @@ class Prober:
         self._update_probe_state(probing, error)
         self._note_downtime(probing, failed=bool(error))
         timer = self.timers.set(Timer.HEALTH, now + probing.interval_s)
-        return [timer, *self._report_change(now), *self._save_verdict(failed=bool(error))]
+        return [timer, *self._report_change(now), *self._save_probe_trust(failed=bool(error))]
 
     def _note_downtime(self, probing: Probing, *, failed: bool) -> None:
         """Note a turn in which the program was down for long enough that its peers would notice."""
@@ -157,16 +158,22 @@ class Prober:
         if self._failures_in_turn > probing.failures:
             self._down_in = progress.turn
 
-    def _save_verdict(self, *, failed: bool) -> list[Effect]:
-        """Note on disk whether the probes fail even before the node has a new release (R46)."""
+    def _save_probe_trust(self, *, failed: bool) -> list[Effect]:
+        """Note on disk whether a failing probe may be blamed on the next release (R46).
+
+        A probe that already fails with the old release says nothing about the new one. It is
+        trusted again once it passes.
+        """
         own, state = self.membership, self.membership.persisted_state
         passes = self._probe_state is HealthState.HEALTHY
         is_in_turn = state.turn_progress and state.turn_progress.state is not TurnState.ENDED
         if own.operating is None or own.saving or is_in_turn:
             return []
+        # A failure with the new release must not end the trust, or a bad release would excuse
+        # itself.
         # mutant: R46 new
-        is_excused = failed and own.config.installed <= own.operating
-        if not (passes or is_excused) or state.trusts_probes == passes:
+        fails_with_old_release = failed and own.config.installed <= own.operating
+        if not (passes or fails_with_old_release) or state.trusts_probes == passes:
             return []
         return own.disk.save(replace(state, trusts_probes=passes))
 
@@ -178,6 +185,7 @@ class Prober:
         """
         if not self._answers and not passed:
             return
+        # This failure makes it an outage, so its earlier failures are taken out of the window.
         if self._failures == probing.failures:
             self._answers = self._answers[: len(self._answers) - probing.failures + 1]
         if self._failures <= probing.failures:
@@ -188,6 +196,7 @@ class Prober:
         self._probe_error = error or self._probe_error
         if self._failures >= probing.failures:
             self._probe_state, self._probe_note = HealthState.UNHEALTHY, error
+        # A program that fails every other probe never has enough consecutive failures.
         elif failed > probing.failures_tolerated:  # mutant: R33w
             counted = f"{failed} of its last {len(self._answers)} probes failed"
             self._probe_note = f"it is flapping: {counted}, the last one: {self._probe_error}"
@@ -218,6 +227,8 @@ class Prober:
             case ProgramState.EXITED:
                 self._exited_after_s = now - began_s if began_s is not None else 0.0
                 self._last_exit = detail
+                # This count makes the program unhealthy. Without it, a crash would look like a
+                # start.
                 self.exits += 1  # mutant: R33e
                 self.restarts += 1
             case ProgramState.STOPPED:
@@ -271,7 +282,7 @@ class Prober:
 
     def judged(self, now: float, state: HealthState, note: str) -> list[Effect]:
         """Record the health that a rollout's checks have found; `note` says what is wrong."""
-        self._judged = (state, note)
+        self._check_result = (state, note)
         if self.membership.health is None:  # nothing else tells whether the program is healthy
             self.membership.health = Health(HealthState.HEALTHY)
         return self._report_change(now)
@@ -293,7 +304,7 @@ class Prober:
 
     def _current_health(self, now: float) -> Health:
         """Return the program's health: the worst result of its uptime, probes and checks."""
-        results = [self._program_health(now), self._judged]
+        results = [self._program_health(now), self._check_result]
         if self.probing is not None:
             results.append((self._probe_state, self._probe_note))
         if self._is_drained:  # it comes last, so it is shown only if all else is healthy
@@ -303,19 +314,20 @@ class Prober:
             note = self._probe_error if self._failures else ""
         note = " ".join(note.split())[:_NOTE_CHARS_MAX]
         required = self.supervision is not None or self.probing is None or self.probing.required
-        required |= self._judged[0] is not HealthState.HEALTHY
+        required |= self._check_result[0] is not HealthState.HEALTHY
         # A bake time counts only while the program is healthy (R50).
         required |= self.membership.config.bake_ms > 0
         unhealthy = [result for result in results if result[0] is HealthState.UNHEALTHY]
-        by_checks = unhealthy == [self._judged]
+        by_checks = unhealthy == [self._check_result]
         awaits_hooks = required and self._may_await_hooks(results)
         return Health(state, note, required, self.restarts, by_checks, self._down_in, awaits_hooks)
 
     def _may_await_hooks(self, results: list[tuple[HealthState, str]]) -> bool:
-        """True if the program has started and stays up, and fails nothing but its probes.
+        """True if only the probes fail, so that the program may be waiting for a `before` hook.
 
-        Required probes also fail if another release runs (R33), which no hook can change. And a
-        bake time is the operator's wish to see the release healthy before anything is changed.
+        Required probes get no such excuse, because they also fail if the wrong release runs (R33),
+        which no hook can change. Nor does a node with a bake time, because the operator then wants
+        to see the release healthy before anything is changed.
         """
         if self.probing is None or self.probing.required or self.membership.config.bake_ms:
             return False
@@ -339,13 +351,13 @@ class Prober:
 
         Changed details of a program that is not healthy are sent only from time to time.
         """
-        same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
+        is_same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:
             # A slot may be waiting for a restart (R29), and a rollout for a successful probe (R64).
             return health.restarts != known.restarts or bool(health.note) != bool(known.note)
         if (health.by_checks, health.awaits_hooks) != (known.by_checks, known.awaits_hooks):
             return True
-        return not same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
+        return not is_same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
 
 
 WORSE = {HealthState.HEALTHY: 0, HealthState.UNKNOWN: 1, HealthState.UNHEALTHY: 2}

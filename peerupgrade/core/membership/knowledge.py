@@ -1,7 +1,8 @@
 """What a node knows about its own membership. This is the part that all other code reads.
 
-Two parts change it. A `Session` takes in inputs and the store's replies. It then asks its
-`Follower` to bring the store, the disk and the program in line. Neither has a state of its own.
+Two classes change this state, and neither has a state of its own. A `Session` handles the inputs
+and the store's replies. It then asks its `Follower` to bring the store, the disk and the program in
+line.
 """
 
 from __future__ import annotations
@@ -98,7 +99,8 @@ class Membership:
     registration: Registration = field(default_factory=Registration)
     announcement: Announcement = NO_ANNOUNCEMENT
     peer_record: ClusterRecord | None = None  # from a peer, while an ephemeral node is not admitted
-    # The whole state of the cluster, which only a late host asks for, and when it was read (R84).
+    # Only a host that is catching up asks for a snapshot of the whole cluster (R84). `snapshot_s`
+    # is when that snapshot was read.
     wants_snapshot: bool = False
     snapshot: Snapshot | None = None
     snapshot_s: float = -inf
@@ -170,7 +172,10 @@ class Membership:
 
     @property
     def may_finish_turn_alone(self) -> bool:
-        """True for a member without a lease, which the cluster cannot go on without (R83)."""
+        """True if the node may end its turn without the store (R83).
+
+        That is allowed for a member without a lease, because the cluster cannot go on without it.
+        """
         is_running = self.leaves is None and self.state in (*_IN_TURN_STATES, NodeState.OPERATING)
         return is_running and not self.config.lease_s and self.persisted_state.confirmed is not None
 
@@ -185,8 +190,8 @@ class Membership:
         upgrade or a restart: the program must have ended before such a command.
         """
         progress, known = self.disk.newest.turn_progress, self.persisted_state.record
-        is_told = self.switch.switching is None and not self.switch.failures
-        if self.state is not NodeState.AWAY or not self.is_in_upgrade or not is_told:
+        has_switched = self.switch.switching is None and not self.switch.failures
+        if self.state is not NodeState.AWAY or not self.is_in_upgrade or not has_switched:
             return False
         if progress is None or not progress.kind.restarts_program:
             return False
@@ -194,6 +199,7 @@ class Membership:
         if known is None or newest is None:
             return False
         if self.switch.has_operated:  # compare with the raise that the program was last told of
+            # After another raise, it would serve at a version that the other nodes have left.
             return newest.raised_revision == self.switch.raised_revision  # mutant: R42
         return known.acting == newest.acting  # an earlier agent has told the program its version
 
@@ -229,13 +235,15 @@ class Membership:
         known, registration = self.disk.newest.confirmed, self.registration
         if self.state is NodeState.STARTING or not self.config.may_start_unconfirmed:
             return known
+        # The version can rise without a node that has left, so its next start must wait (R20).
         if self.leaves or not registration.registered:  # mutant: R20 left
             return None
         if registration.member_state is MembershipState.STANDBY:
             return None
-        # A restart or a task does not hold a raise. If the node leaves for one after it has
-        # acknowledged the floor, the cluster may settle without it, so it must not serve alone.
         saved, newest = self.disk.saved.record, self.newest_record if self.is_in_upgrade else None
+        # A restart or a task does not hold a raise. If the node goes away for such a turn after it
+        # has acknowledged the floor, the cluster may settle without it. It must not serve alone
+        # then (R83).
         # mutant: R83 raise
         if saved and newest and newest.floor != saved.acting:
             return None
@@ -335,6 +343,8 @@ class Membership:
         may_be_on = (None, probation.version if probation is not None else None)
         if owed_switch(self.switch, self.disk.newest) is not None:
             return True
+        # A record without the probation may be on disk before the provisional behaviour is off. The
+        # node must not confirm the withdrawal in between (R37).
         return self.switch.draining or self.provisional not in may_be_on  # mutant: R37 disk
 
     @property
@@ -357,8 +367,9 @@ class Membership:
         return self.peer_record is not None and self.view is not None and not self.view.verified
 
     def announce(self) -> None:
-        """Number a change that peers should learn at once, even from a store in quarantine."""
+        """Count a change that peers should learn of at once, such as a shutdown or new labels."""
         self.process = replace(self.process, announced=self.process.announced + 1)
+        # A node sends an unverified store no reports, so this makes it attach again instead.
         self.registration.renew = True  # mutant: R71 quarantine
 
     def suspend(self, state: NodeState, reason: str, rule: str = "") -> list[Effect]:

@@ -1,7 +1,7 @@
 """A node's lease on its membership (R6).
 
 A node that cannot renew its lease before the deadline suspends itself. The deadline counts from the
-moment before the renewal was sent.
+moment before the renewal was sent, so the node's own lease never outlasts the store's copy.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from peerupgrade.core.messages.effects import Effect, Timer
 from peerupgrade.core.messages.timers import Timers
 
-RETURN_S = 3.0  # enough for a new connection, an admission and the callbacks
+RETURN_S = 3.0  # how long a node needs to reconnect, be admitted and run its callbacks
 
 
 @dataclass(slots=True)

@@ -32,7 +32,7 @@ class Persistence:
     rng: Rng
     timers: Timers
     wanted: PersistedState | None = None
-    failures: int = 0  # consecutive ones
+    failures: int = 0  # consecutive failed saves
     next_record: ClusterRecord | None = None
 
     @property
@@ -51,13 +51,15 @@ class Persistence:
         if self.wanted is None:
             return False
         wanted, saved = self.wanted, self.saved
-        same = (wanted.token, wanted.incarnation) == (saved.token, saved.incarnation)
-        return not self.failures or not same
+        has_same_identity = (wanted.token, wanted.incarnation) == (saved.token, saved.incarnation)
+        return not self.failures or not has_same_identity
 
     def save(self, state: PersistedState) -> list[Effect]:
         """Note `state` as being saved, and return the effect that writes it to the node's disk."""
         served = filter(None, (state.newest_release, state.confirmed))
         if (newest := max(served, default=None)) != state.newest_release:
+            # The disk remembers the newest release that has served here, so that a node does not
+            # catch up after an operator has installed an older release by hand (R84).
             state = replace(state, newest_release=newest)  # mutant: R84 newest
         self.wanted = state
         return [Persist(state)]

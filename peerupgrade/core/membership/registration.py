@@ -116,12 +116,13 @@ class Registration:
     Attributes:
         registered: Whether the store has this process as a member.
         admit_again: Whether the node must be admitted again, for example with other versions.
-        has_gone_away: Whether the node was set away after it sent its latest request.
+        has_gone_away: Whether the node was taken out of service after it sent its latest request.
         attached_in: The id of the last verification for which this node sent its saved state.
         asks_at_s: When the node next tries to join the store before that verification ends (R74).
-        is_release_in_use: Whether the node has just seen that it may do so.
+        is_release_in_use: Whether the node has just seen that its release is in use, which allows
+            it to join the unverified store.
         has_compared_formats: Whether the node has just read the counters for its next admission.
-        unreadable: The documents that it has then found itself unable to read (R88).
+        unreadable: The documents that the node cannot read, according to those counters (R88).
         served_with: The release with which this process was last allowed to serve, unless it has
             been put on standby since.
         confirmed: The id of the latest verification when the store confirmed this registration; -1
@@ -129,10 +130,12 @@ class Registration:
         refused_at: Identifies the cluster record that the store had when it refused a request. The
             request is not repeated until the record changes.
         reported: The node's state as the store last accepted it.
-        reports_again: Whether the next report is the second since a missed verification.
+        reports_again: Whether the node has missed a verification, and has sent only the first of
+            the two reports that it then needs; see `report_accepted`.
         renew: Whether to send a report even if nothing has changed.
         has_failed: Whether the node stops because its application has failed.
-        is_expected_back: Whether the node stops without anybody having chosen that it leaves.
+        is_expected_back: Whether the node leaves only because that is the default at a stop, so
+            that it may well return (R70).
     """
 
     registered: bool = False
@@ -165,7 +168,8 @@ class Registration:
     def go_away(self) -> None:
         """Take the node out of service, even if it has asked to be admitted with new labels."""
         self.member_state, self.admit_again, self.has_gone_away = MembershipState.AWAY, False, True
-        self.renew = True  # or a store in quarantine would not be told
+        # An unverified store gets no reports, so the node must attach again to tell it.
+        self.renew = True
 
     def withdraw_admission(self) -> None:
         """Cancel the node's return to service, and make it report again that it is out of service.
@@ -200,8 +204,11 @@ class Registration:
         self.registered, self.confirmed = True, reply.view.verification or record.verification
         self.served_with = request.installed if serves else None
         is_away = in_upgrade or self.has_gone_away
+        # The store admits a node as serving even if it has restarted in the middle of its turn.
         self.member_state = MembershipState.AWAY if is_away else reply.membership  # mutant: R26v
         self.admit_again = _is_outdated(request, config) and not self.has_gone_away
+        # A node on standby asks again only when the record changes. But if its own software has
+        # changed since the request, the answer may already be different (R32).
         # mutant: R32s
         self.refused_at = NO_MARK if serves or self.admit_again else record_mark(reply.view)
         if is_new or not was_serving or not serves:
@@ -225,8 +232,10 @@ class Registration:
         """
         view = reply.view
         if view.verification != self.attached_in:
-            # The id of a quarantine is its end, or later if the store's clock was set back (R95).
             left_ms = view.verification - reply.now_ms
+            # The id of a verification is the time at which its quarantine ends. If the store's
+            # clock was set back, that time is far ahead, so the wait is limited to the quarantine's
+            # length (R95).
             left_s = min(left_ms, facts.config.quarantine_ms) / 1000  # mutant: R95 patience
             wait_s = patience_s(left_s, serves_without_store=facts.serves_without_store)
             self.asks_at_s, self.is_release_in_use = facts.now_s + wait_s, False
@@ -235,6 +244,8 @@ class Registration:
             self.confirmed = -1  # the next report or admission confirms the registration
             return False
         self.registered, self.refused_at = True, NO_MARK
+        # A node that would serve without the store counts as serving, even while it still waits to
+        # join. Otherwise it could not return if it were stopped during that wait (R74).
         if member.operating or facts.serves_without_store:  # mutant: R74 impatient
             self.served_with = member.installed
         self.member_state = MembershipState.AWAY if self.has_gone_away else member.membership
@@ -259,6 +270,7 @@ class Registration:
         if view.record is None:
             return
         has_missed = view.record.verification != self.confirmed and not self.reports_again
+        # With a single report, a raise could settle without this node; see above.
         # mutant: R31 missed
         self.reports_again = has_missed and report.membership is MembershipState.SERVING
         if not self.reports_again:
@@ -287,17 +299,20 @@ class Registration:
         """
         self.has_gone_away = False
         record, saved = view.record, facts.saved.record
-        is_here = record is not None and saved is not None and record.generation == saved.generation
-        if saved is not None and not is_here and facts.saved.store not in ("", facts.config.store):
+        lacks_own_cluster = saved is not None and (
+            record is None or record.generation != saved.generation
+        )
+        if lacks_own_cluster and facts.saved.store not in ("", facts.config.store):
             return WrongStore()  # this store has lost nothing; it never had the cluster
         if record is None:
             return _init(facts.config, rng) if saved is None else self._attach(facts, number)
-        foreign = saved is not None and saved.generation != record.generation
-        if foreign or not view.verified or (saved and is_ahead(saved, record)):
+        is_other_cluster = saved is not None and saved.generation != record.generation
+        if is_other_cluster or not view.verified or (saved and is_ahead(saved, record)):
             if saved is None and record.acting is None:
                 return _init(facts.config, rng)
             if not self._has_attached(view):
                 return self._attach(facts, number)
+            # Without this attempt, one dead member would keep the node down (R74).
             return self._join_unverified(facts, view, number) or Wait()  # mutant: R74
         admitted = self.registered and not self.admit_again
         if not admitted or self.member_state is MembershipState.STANDBY:
@@ -327,10 +342,18 @@ class Registration:
         incarnation = facts.saved.incarnation
         if leave:
             config = facts.config
-            # A server may never use a worker's name again, so a worker only lingers (R52).
-            returns = self.is_expected_back and not (config.ephemeral or config.linger_ms)
-            how = (self.has_failed, returns, self.served_with == config.installed)
-            return Leave(config.id, incarnation, generation, config.linger_ms, *how)
+            # A server may never reuse a worker's name, so a worker is not expected back. It only
+            # stays registered for `linger_ms` (R52).
+            may_return = self.is_expected_back and not (config.ephemeral or config.linger_ms)
+            return Leave(
+                config.id,
+                incarnation,
+                generation,
+                config.linger_ms,
+                has_failed=self.has_failed,
+                is_expected_back=may_return,
+                was_serving=self.served_with == config.installed,
+            )
         # A startup can fail before the first report, and `why` needs the health to say so.
         health = self.reported.health or facts.health
         away = replace(self.reported, membership=MembershipState.AWAY, health=health)
@@ -343,23 +366,29 @@ class Registration:
         changed since.
         """
         attached = self.attached_in == view.verification != 0
-        lost = view.verified  # the store claims to be complete, but knows less than this node
-        return (attached and not lost and not self.renew) or record_mark(view) == self.refused_at
+        # A verified store gets here only if it has another or an older record than this node.
+        knows_too_little = view.verified
+        is_up_to_date = attached and not knows_too_little and not self.renew
+        return is_up_to_date or record_mark(view) == self.refused_at
 
     def _join_unverified(
         self, facts: NodeFacts, view: View, number: int
     ) -> Admit | ReadSnapshot | None:
-        """Return the next request of a node that has waited long enough for a verification."""
+        """Return the next request for joining an unverified store; None if none is due (R74)."""
         progress = facts.saved.turn_progress
-        is_out = self.member_state is MembershipState.STANDBY or self.admit_again
-        if not is_out or facts.operating or (progress is not None and progress.is_out_of_service):
+        needs_admission = self.member_state is MembershipState.STANDBY or self.admit_again
+        is_away_for_turn = progress is not None and progress.is_out_of_service
+        if not needs_admission or facts.operating or is_away_for_turn:
             return None
         if not self.registered or not self.attached_in == view.verification != 0:
             return None
         if not self.is_release_in_use:
+            # The other members first get time to restore the store, and with it any lost raise.
             if facts.now_s < self.asks_at_s:  # mutant: R74 early
                 return None
             self.asks_at_s = facts.now_s + _ASK_AGAIN_S
+            # A node that would serve without the store loses nothing by joining. Any other node
+            # must first see in a snapshot that its release is in use.
             if not facts.serves_without_store:  # mutant: R74 any, R74 own
                 return ReadSnapshot()
         self.is_release_in_use = False
@@ -392,7 +421,7 @@ class Registration:
         )
         member_state = self.member_state if serves else MembershipState.STANDBY
         member = make_member(facts.config, facts.saved, number, member_state, due)
-        return replace(member, is_upgraded_in_place=serves and _has_had_older(facts, saved))
+        return replace(member, is_upgraded_in_place=serves and _was_upgraded_in_place(facts, saved))
 
     def _report(self, facts: NodeFacts, record: ClusterRecord, number: int) -> Report | None:
         due = self._due_report(facts, record)
@@ -405,6 +434,7 @@ class Registration:
     def _due_report(self, facts: NodeFacts, record: ClusterRecord) -> Reported:
         """Return the state that the store should have of this node now."""
         reported, saved = self.reported, facts.saved.record
+        # The installed version is always reported, even while the node is away (R31).
         due = Reported(  # mutant: R31a
             self.member_state,
             facts.config.installed,
@@ -437,7 +467,7 @@ class Registration:
 
 def _admit(facts: NodeFacts, record: ClusterRecord | None, number: int) -> Admit:
     request = make_admission(facts.config, facts.saved, number, facts.health, facts.process)
-    return replace(request, is_upgraded_in_place=_has_had_older(facts, record))
+    return replace(request, is_upgraded_in_place=_was_upgraded_in_place(facts, record))
 
 
 def _must_compare_formats(config: NodeConfig, record: ClusterRecord) -> bool:
@@ -447,9 +477,10 @@ def _must_compare_formats(config: NodeConfig, record: ClusterRecord) -> bool:
     return config.lowest <= record.data and may_lack_format(record, config.collections)
 
 
-def _has_had_older(facts: NodeFacts, record: ClusterRecord | None) -> bool:
+def _was_upgraded_in_place(facts: NodeFacts, record: ClusterRecord | None) -> bool:
     """True if the node's disk shows that it was upgraded in place (R70)."""
     earlier = earlier_release(facts.saved, record)
+    # The store cannot tell that by itself if the node was down for long.
     return earlier is not None and earlier < facts.config.installed  # mutant: R70 disk
 
 
@@ -479,4 +510,6 @@ def record_mark(view: View) -> RecordMark:
     """
     if view.record is None:
         return NO_MARK
+    # A restarted store may have the same record. Without its identity in the mark, a node on
+    # standby would see no change, and never attach.
     return (view.record.generation, *view.record.order, view.identity)  # mutant: R25s

@@ -68,15 +68,17 @@ def acknowledged_revision(
     """Return the revision of the cluster record that this node should acknowledge.
 
     The master waits until all members have saved a new floor (R19), protocol level (R36) or number
-    of partitions (R39), or a withdrawal (R37). The last counts only once the node has ended
-    `draining`. Without such news, the result is the revision that was last `reported`.
+    of partitions (R39), or the withdrawal of a probation (R37). If the node has saved no such
+    change, the result is the revision that it last reported.
     """
     known = saved.record
     due = max(record.floor_revision if record.is_raising else 0, record.level_revision)
     if record.repartition is not None:
         due = max(due, record.repartition.revision)
+    # A withdrawal counts only when the operations with the provisional behaviour have ended.
     if not draining:  # mutant: R37 operations
         due = max(due, record.withdrawn_revision)
+    # Only what is on disk is acknowledged, because a crash would make the node forget the rest.
     if known is not None and known.revision >= due:  # mutant: R36e
         return max(reported.acknowledged_revision, due)
     return reported.acknowledged_revision
@@ -85,10 +87,13 @@ def acknowledged_revision(
 def required_if_new(
     config: NodeConfig, health: Health | None, saved: PersistedState, process: ProcessReport
 ) -> Health | None:
-    """Return the program's health, marked as required if it has a new release by hand (R46).
+    """Return the program's health, marked as required if a new release was installed by hand.
 
-    A rollout judges the releases that it installs, and an operator can overrule that with a skip.
+    Failing probes then keep the acting version from rising (R46). That is not needed for a release
+    that a rollout has installed, because the rollout judges it, and an operator can overrule that
+    with a skip.
     """
+    # A probe that already failed with the old release says nothing about the new one.
     # mutant: R46 before
     if health is None or health.required or not saved.trusts_probes:
         return health
@@ -97,10 +102,12 @@ def required_if_new(
         return health
     if process.startup_need is not None:  # it may fail its probes until the version rises (R68)
         return health
-    # The version from which a downgrade has just come is not new.
+    # Right after a downgrade, the former acting version does not count as new.
     known = (record.downgraded_from or record.acting) if record is not None else None
+    # Without a rollout, nothing else would stop a raise to a release that fails its probes.
     is_new = known is None or config.installed > known  # mutant: R46 hand
-    # Health that is not required anyway has no other source than probes.
+    # Only the probes can be failing here, because any other source makes the health required. So
+    # they may be waiting for a `before` hook.
     return replace(health, required=True, awaits_hooks=not is_healthy(health)) if is_new else health
 
 
@@ -151,8 +158,11 @@ def may_catch_up(config: NodeConfig, saved: PersistedState) -> bool:
 
     If its disk shows that it has had a newer release, somebody has put the older one back by hand.
     """
-    acting = saved.record.acting if saved.record is not None else None  # for disks of 0.4.0
+    # Release 0.4.0 of peerupgrade does not save `newest_release`, so the acting version counts,
+    # too.
+    acting = saved.record.acting if saved.record is not None else None
     had = filter(None, (saved.newest_release, acting))
+    # Catching up would undo an installation that an operator has made on purpose.
     was_put_back = any(release > config.installed for release in had)  # mutant: R84 hand
     return config.catches_up and config.installs and not was_put_back
 

@@ -36,7 +36,7 @@ def serving_behaviour(membership: Membership, now: float) -> Behaviour | None:
     """
     if membership.operating is not None and not membership.lease.has_lapsed(now):
         return Behaviour(membership.operating, membership.provisional)
-    if membership.is_unconfirmed or _chooses_availability(membership):
+    if membership.is_unconfirmed or _may_serve_as_ephemeral(membership):
         return last_behaviour(membership) or UNKNOWN
     return None
 
@@ -53,8 +53,8 @@ def last_behaviour(membership: Membership) -> Behaviour | None:
         return last
     if last.version is record.acting and last.provisional is None:  # as after almost every input
         return last
-    is_taken_back = record.probation is None and record.acting != last.provisional
-    return Behaviour(min(last.version, record.acting), None if is_taken_back else last.provisional)
+    is_withdrawn = record.probation is None and record.acting != last.provisional
+    return Behaviour(min(last.version, record.acting), None if is_withdrawn else last.provisional)
 
 
 def is_returning(membership: Membership, now: float) -> bool:
@@ -62,14 +62,14 @@ def is_returning(membership: Membership, now: float) -> bool:
 
     An operation should wait for that, instead of failing or using an outdated version.
     """
-    if membership.state not in _UNCONFIRMED_STATES or is_rejected(membership):
+    if membership.state not in _UNCONFIRMED_STATES or is_barred_from_serving(membership):
         return False
     lacks_store = membership.store_failed_s is not None or membership.is_unconfirmed
-    is_in_vain = membership.config.ephemeral and lacks_store
-    return not is_in_vain and now < membership.lease.returns_until_s
+    is_wait_pointless = membership.config.ephemeral and lacks_store
+    return not is_wait_pointless and now < membership.lease.returns_until_s
 
 
-def is_rejected(membership: Membership) -> bool:
+def is_barred_from_serving(membership: Membership) -> bool:
     """True if the store keeps this node from serving because of a problem with the node itself.
 
     An example is a release that does not fit the cluster. The result is false if the node only has
@@ -79,12 +79,15 @@ def is_rejected(membership: Membership) -> bool:
 
 
 def needs_only_store(membership: Membership) -> bool:
-    """True if nothing but a store that is down, or has just returned, can hinder this node."""
-    is_willing = membership.state in (*_UNCONFIRMED_STATES, NodeState.OPERATING)
-    return bool(membership.store_failure) or (is_willing and not is_rejected(membership))
+    """True if the node serves, or is only waiting for a store that is down or has just returned."""
+    wants_to_serve = membership.state in (*_UNCONFIRMED_STATES, NodeState.OPERATING)
+    if membership.store_failure:
+        return True
+    return wants_to_serve and not is_barred_from_serving(membership)
 
 
-def _chooses_availability(membership: Membership) -> bool:
+def _may_serve_as_ephemeral(membership: Membership) -> bool:
+    """True if the node is ephemeral, and knows of no reason why it must not serve (R53)."""
     if not membership.config.ephemeral:
         return False
     if membership.state not in (*_UNCONFIRMED_STATES, NodeState.OPERATING):
@@ -95,5 +98,7 @@ def _chooses_availability(membership: Membership) -> bool:
         for candidate in (stored, membership.record, membership.peer_record)
         if candidate and candidate.acting
     ]
+    # Only the first record counts. They are listed in the order in which they are trusted.
     is_unfit = any(incompatibility(membership.config, record) for record in known[:1])
-    return not is_rejected(membership) and not is_unfit  # mutant: R53
+    # Availability has a limit: a release that is known not to fit would misread the others.
+    return not is_barred_from_serving(membership) and not is_unfit  # mutant: R53

@@ -1,14 +1,14 @@
 """A node's session with the store, from the first read to its last report.
 
-Theory of operation: at most one request is under way. Which one is needed next is determined from
-what the store knows (see `registration`); replies and broadcasts only update that knowledge. So a
+Theory of operation: at most one request is under way. The next request follows from what the store
+knows about the node; see `registration`. Replies and broadcasts only update that knowledge. So a
 lost reply, a restart and a store that lost data are all handled in the same way.
 
     read -> (init | attach) -> admit -> save -> switch -> drain -> report
 
 To "attach" is to send the state on the node's disk to a store that may have lost writes. This
-module handles the inputs and replies. What they change is in `knowledge`, and what the node does
-about it is in `following`.
+module handles the inputs and replies. The state that they change is in `knowledge`, and the node's
+reactions to that state are in `following`.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ from peerupgrade.core.refusals import (
 )
 
 DRAINED = "drained for its upgrade"
-_OF_A_LOST_RECORD = (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
-_NOT_OF_THIS_STORE = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
+_LOST_RECORD_RULES = (Rule.OTHER_GENERATION, Rule.LEFT_BEHIND)
+_NON_MEMBER_RULES = (Rule.OTHER_GENERATION, Rule.OTHER_SCHEME, Rule.NAME_TAKEN)
 
 
 class Session:
@@ -72,12 +72,10 @@ class Session:
         own.state_since_s = own.now_s
         if own.config.ephemeral:
             own.lease.expect_return(own.now_s)
-        if (
-            own.persisted_state.token
-            and own.persisted_state.admitted_token != own.persisted_state.token
-        ):
-            return own.disk.save(own.persisted_state)
-        return own.disk.begin_new_start(own.persisted_state.confirmed)
+        saved = own.persisted_state
+        if saved.token and saved.admitted_token != saved.token:
+            return own.disk.save(saved)
+        return own.disk.begin_new_start(saved.confirmed)
 
     def subscribed(self, now: float) -> list[Effect]:
         """Read the store after subscribing to its broadcasts, in case earlier ones were missed."""
@@ -101,12 +99,13 @@ class Session:
         if own.view is None or own.view.record is None or is_newer(record, own.view.record):
             own.view, own.learned_by_gossip = View(record, record.identity), by_gossip
             if by_gossip and record.rollout is not None and record.rollout.turn_of(own.config.id):
-                own.calls.must_read = True  # only the store's word can take this node down (R57)
+                # The node begins its turn only after it has read that order from the store (R57).
+                own.calls.must_read = True
         elif not by_gossip and not is_newer(own.view.record, record):
             own.learned_by_gossip = False
         effects = self._suspend_if_left_behind() + self.follower.save_record(record)
         if own.announcement.is_of(record):
-            return effects  # the store need not learn of it
+            return effects  # the master was told directly, so no report is needed
         return effects + self.follower.request_next(now)
 
     def receive_peer_record(self, record: ClusterRecord) -> list[Effect]:
@@ -158,6 +157,7 @@ class Session:
         installed, lowest, before = found.installed, found.lowest, own.config
         scheme = found.scheme or before.scheme
         own.config = replace(before, installed=installed, lowest=lowest, scheme=scheme)
+        # Two builds of one version compare as equal, but a new build must still be reported.
         if own.config == before and same_text(installed, before.installed):  # mutant: R35b
             return []
         if own.registration.member_state is MembershipState.AWAY:
@@ -176,8 +176,9 @@ class Session:
         )
         if not reason:
             return self.follower.request_next(now)
+        # A running switch belongs to the previous software, so its result must not count.
         # mutant: R20e
-        own.switch.switching = None  # its callbacks belong to the previous software
+        own.switch.switching = None
         return own.suspend(NodeState.SUSPENDED, reason) + self.follower.request_next(now)
 
     def details_changed(self, now: float, found: DetailsChanged) -> list[Effect]:
@@ -225,6 +226,8 @@ class Session:
         """Take the node out of service while its software is replaced, or let it return (R26)."""
         own = self._own
         registration, state = own.registration, own.registration.member_state
+        # A member on standby must be able to go away, too, or its turn could never install a
+        # release.
         is_standby = registration.registered and state is MembershipState.STANDBY  # mutant: R31l
         if away and (is_standby or state is MembershipState.SERVING):
             registration.go_away()
@@ -239,7 +242,7 @@ class Session:
         own = self._own
         own.registration.withdraw_admission()
         if own.state is NodeState.STARTING and own.member_state is MembershipState.AWAY:
-            own.suspend(NodeState.AWAY, DRAINED)  # it had returned unconfirmed
+            own.suspend(NodeState.AWAY, DRAINED)  # it had resumed serving without the store (R83)
 
     def return_unconfirmed(self, now: float) -> list[Effect]:
         """End an absence without the store, by serving like a member that was restarted (R83)."""
@@ -263,6 +266,7 @@ class Session:
         progress = own.disk.newest.turn_progress
         # A host that is removed while it catches up would otherwise block the next raise.
         in_turn = progress is not None and not (progress.is_over or progress.catches_up)
+        # If it left in its turn, the rollout would end without it, so it stays registered as away.
         own.leaves = leave and not in_turn  # mutant: R26w
         effects = own.suspend(NodeState.STOPPED, "it is stopping")
         if not own.registration.registered:
@@ -278,7 +282,8 @@ class Session:
         """Show the store that this node is alive, by a report even if nothing has changed."""
         if not self._own.config.check_in_s or not self._own.registered:
             return []
-        # The documents or their last reader may go without any change of the cluster record.
+        # A node that lacks a format asks again at each check-in. The documents, or the last member
+        # that reads them, can disappear without any change of the cluster record (R88).
         if self._own.state is NodeState.STANDBY and self._own.rule == Rule.FORMAT_MISSING:
             self._own.registration.request_admission()  # mutant: R88 again
         return self._postpone_check_in(now) + self.renew_lease(now)
@@ -331,7 +336,8 @@ class Session:
         effects += self.follower.save_known_record()
         if own.view is not None and own.view.verified:
             effects += self.follower.adopt_acting_version()
-        elif own.relies_on_peer_record and not own.failure:  # a timer repeats a failure
+        # After a failed switch, the next attempt is left to the retry timer.
+        elif own.relies_on_peer_record and not own.failure:
             effects += self.follower.prepare_unconfirmed()
         lease = own.lease.set_timers(now) if own.registration.registered else []
         return left_behind + effects + lease + self.follower.request_next(now)
@@ -360,7 +366,8 @@ class Session:
             case _:
                 pass
         if own.config.is_worker and own.view is not None and not own.view.verified:
-            self._take_readable_record()  # mutant: R53 unverified
+            # A server's worker must not wait for the verification of the store (R53).
+            self._use_store_record_unconfirmed()  # mutant: R53 unverified
 
     def _suspend_if_left_behind(self) -> list[Effect]:
         """Suspend the node if the cluster has finished an upgrade to a newer version without it.
@@ -374,16 +381,20 @@ class Session:
         operating = own.operating
         if not has_formed(record) or operating is None:
             return []
-        is_passed = not record.identity and record.acting > own.config.installed  # mutant: R74 late
-        if record.data <= operating and not is_passed:
+        # A record without an identity was restored by a member, and is not verified yet. If its
+        # acting version is above our release, the node must stop now, and not only after the
+        # conversion.
+        # mutant: R74 late
+        is_too_old = not record.identity and record.acting > own.config.installed
+        if record.data <= operating and not is_too_old:
             return []
-        if (  # mutant: R17d
-            own.persisted_state.record is not None
-            and record.acting_order < own.persisted_state.record.acting_order
-        ):
-            return []  # the store has lost a downgrade, which this node restores
+        saved = own.persisted_state.record
+        # The store only seems to be ahead if it has lost a downgrade. This node must then keep
+        # serving, and restore the downgrade from its disk (R17).
+        if saved is not None and record.acting_order < saved.acting_order:  # mutant: R17d
+            return []
         own.registration.end()
-        reason = f"the cluster settled at {record.acting if is_passed else record.data} without it"
+        reason = f"the cluster settled at {record.acting if is_too_old else record.data} without it"
         return own.suspend(NodeState.SUSPENDED, reason)
 
     def _store_failed(self, now: float, failed: Failed) -> list[Effect]:
@@ -393,13 +404,14 @@ class Session:
             own.store_failed_s = now
         wait_s = own.calls.back_off(own.rng)
         retry = own.timers.set(Timer.RETRY_STORE, now + wait_s)
-        self._take_readable_record()  # mutant: R53 full
+        # A full store fails every write, but its record still tells the gates the version (R53).
+        self._use_store_record_unconfirmed()  # mutant: R53 full
         return [retry, *self.follower.prepare_unconfirmed()]
 
-    def _take_readable_record(self) -> None:
+    def _use_store_record_unconfirmed(self) -> None:
         """Use the record of a store that can be read but admits nobody, as if a peer had sent it.
 
-        That is so while the store is full, or is checked after a restart (R53).
+        A store is in that state while it is full, or is being verified after a restart (R53).
         """
         own = self._own
         record = own.view.record if own.view is not None else None
@@ -437,8 +449,9 @@ class Session:
         if not is_new:
             if confirmed is None or disk.newest.record is not None:
                 return effects
-            # A founder has waited on standby. It saves its membership with its first record, or a
-            # crash just after it began to operate would leave its program waiting for the store.
+            # A founding member has waited on standby until the cluster formed. It saves its
+            # confirmed release together with its first record. Otherwise a crash just after it
+            # began to operate would leave its program waiting for the store.
             state = replace(disk.newest, confirmed=confirmed)  # mutant: R20 founder
             return effects + disk.save(self.follower.with_record(state, record))
         if own.state is NodeState.STARTING:  # these callbacks ran for an unconfirmed program
@@ -505,18 +518,20 @@ class Session:
                 return own.disk.begin_new_start()
             own.registration.registered = False
             return self._excluded("it was excluded; start it again")
-        if reply.rule in _OF_A_LOST_RECORD and own.config.ephemeral:
+        if reply.rule in _LOST_RECORD_RULES and own.config.ephemeral:
             return self._forget_record(reply.view)
-        if reply.rule in _NOT_OF_THIS_STORE:
+        if reply.rule in _NON_MEMBER_RULES:
             # It is no member of this store, and must not follow its records (R24).
             own.registration.registered = False
-        # A node that has operated waits for admission. Any other node ends with an error.
-        patient = own.switch.has_operated or own.registration.admit_again
-        patient |= own.config.ephemeral and own.config.has_own_program  # it may serve already
-        state = NodeState.SUSPENDED if patient else NodeState.REFUSED
+        # A node that has operated, or is about to ask again, keeps waiting for its admission. So
+        # does a program with an ephemeral node, which may be serving already. Any other node ends
+        # with an error.
+        keeps_waiting = own.switch.has_operated or own.registration.admit_again
+        keeps_waiting |= own.config.ephemeral and own.config.has_own_program
+        state = NodeState.SUSPENDED if keeps_waiting else NodeState.REFUSED
         announced = own.rule == reply.rule
         effects = own.suspend(state, rule_text(reply.rule), reply.rule)
-        if reply.rule != Rule.NAME_TAKEN or not patient or announced:
+        if reply.rule != Rule.NAME_TAKEN or not keeps_waiting or announced:
             return effects
         config = own.config
         why, remedy = replaced_message(config.id, config.address, reply.other)
@@ -525,8 +540,9 @@ class Session:
     def _not_member(self, reply: NotMember) -> list[Effect]:
         own = self._own
         if not own.registration.registered:
-            # mutant: R9c
-            return []  # requested before the lease lapsed; a new admission follows anyway
+            # This answers a request from before the lease lapsed. The node is already asking
+            # for a new admission, which a late answer must not end.
+            return []  # mutant: R9c
         own.registration.end()
         tombstone = reply.tombstone
         if tombstone is not None and tombstone.incarnation == own.incarnation:

@@ -46,7 +46,8 @@ class OperatingState:
     version: Version | None = None
     switching: Version | None = None  # the version whose callbacks are running
     previous: Version | None = None  # the version that they switch from; None at the first switch
-    unfinished: Version | None = None  # the version of a switch away from `version` that has begun
+    # The target of a switch that has begun, and has not succeeded yet.
+    unfinished: Version | None = None
     attempt: int = 0
     failures: int = 0  # consecutive failures of callbacks
     draining: bool = False
@@ -153,14 +154,16 @@ def owed_switch(switch: OperatingState, state: PersistedState) -> Version | None
 def with_switch_owed(state: PersistedState, record: ClusterRecord) -> PersistedState:
     """Return the node's state to save, noting that its program must still switch versions.
 
-    The note is added if `record` has a new acting version, and names the version to switch from. It
-    lets a restarted node repeat a switch that had not succeeded (R44).
+    The note is added if `record` has a new acting version, and names the version to switch from.
+    The note lets a restarted node repeat a switch that had not succeeded (R44).
     """
     before = state.record.acting if state.record is not None else None
     if before is None or before == record.acting:
         return state
-    is_older_debt = state.owed_from not in (None, record.acting)
-    return state if is_older_debt else replace(state, owed_from=before)  # mutant: R44
+    owes_earlier_switch = state.owed_from not in (None, record.acting)
+    # If an earlier switch is still owed, its starting version stays, because the program has not
+    # left that version yet. The exception is a return to that very version.
+    return state if owes_earlier_switch else replace(state, owed_from=before)  # mutant: R44
 
 
 def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
@@ -172,12 +175,16 @@ def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
     lowest, installed = config.lowest, config.installed
     if record.acting is None or record.floor is None or record.data is None:
         return rule_text(Rule.FORMING)
+    # The floor counts, and not the acting version: during a raise, others may have switched
+    # already.
     # mutant: R12
-    if installed < record.floor:  # during a raise, the others may act at the floor already
+    if installed < record.floor:
         acts = "is about to act" if record.is_raising else "acts"
         return f"the cluster {acts} at {record.floor}, and it has {installed}"
     # Its own name was forgotten while it was frozen or cut off, and must not count as active (R60).
     disputed = disputed_version(record.scheme, config.scheme)
+    # The cluster may have replaced a name in the list of versions while this node was frozen or cut
+    # off. The node's own name for that position must not count as active (R60).
     if disputed is not None and disputed <= record.floor:  # mutant: R60 gate
         return f"the cluster has {disputed} in the place of one of its own versions"
     if lowest > record.data:
@@ -196,6 +203,7 @@ def may_run_unconfirmed(
     is the newest cluster record that it knows.
     """
     progress = state.turn_progress
+    # Only the confirmed release has blocked raises. Any other one may be too old by now.
     return (  # mutant: R20 release
         not config.lease_s
         and state.confirmed == config.installed
@@ -213,10 +221,13 @@ def reason_to_stop(
     if reason:
         return reason
     downgraded_from = record.downgraded_from if record is not None else None
+    # Other members may still operate at the newer version, which this release cannot handle (R13).
     if downgraded_from is not None and config.installed < downgraded_from:  # mutant: R13e
         return f"not all members have confirmed the downgrade from {downgraded_from} here"
+    # The cluster may have been downgraded, without this node's knowledge, to a version that the new
+    # software no longer supports (R20).
     # mutant: R20d
-    if supports_less:  # R20: the cluster may have been downgraded without this node's knowledge
+    if supports_less:
         return (
             f"it no longer supports versions below {config.lowest}, and must be admitted again"
             " first"

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from peerupgrade.adapters.wire import persisted_from_bytes, persisted_to_bytes
 from peerupgrade.core.membership.knowledge import Membership
-from peerupgrade.core.membership.serving import is_rejected
+from peerupgrade.core.membership.serving import is_barred_from_serving
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.runtime.forks.shared_file import SharedFile
@@ -25,7 +25,7 @@ class ForkMemory:
 
     def update(self, membership: Membership) -> None:
         """Keep the record of a node that operates, or erase it if the release is refused."""
-        if membership.operating is None and not is_rejected(membership):
+        if membership.operating is None and not is_barred_from_serving(membership):
             return
         record = None if membership.operating is None else membership.record
         if record is not self._written:

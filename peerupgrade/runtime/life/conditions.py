@@ -10,7 +10,11 @@ from functools import partial
 
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.knowledge import NodeState
-from peerupgrade.core.membership.serving import is_rejected, is_returning, serving_behaviour
+from peerupgrade.core.membership.serving import (
+    is_barred_from_serving,
+    is_returning,
+    serving_behaviour,
+)
 from peerupgrade.core.messages.effects import Timer
 from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.replies import Refused, SnapshotRead
@@ -141,7 +145,11 @@ class NodeConditions:
             return serving_behaviour(membership, self._ports.clock.now_s()) is not None
 
         def is_decided() -> bool:
-            is_refused = membership.refusal is not None and is_rejected(membership) and not patient
+            is_refused = (
+                membership.refusal is not None
+                and is_barred_from_serving(membership)
+                and not patient
+            )
             is_down = membership.store_failed_s is not None and is_available()
             return is_down or is_refused or self._is_start_decided(patient=patient)
 
@@ -215,7 +223,11 @@ class NodeConditions:
             return
         config = membership.config
         if config.joins and config.has_own_program:
-            if config.ephemeral and membership.refusal is not None and is_rejected(membership):
+            if (
+                config.ephemeral
+                and membership.refusal is not None
+                and is_barred_from_serving(membership)
+            ):
                 trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
                 record = membership.refusal.view.record
                 is_own = record is not None and not may_be_foreign(config.scheme, record)
@@ -309,7 +321,9 @@ class NodeConditions:
         is_ephemeral = membership.config.ephemeral
 
         def is_over() -> bool:
-            is_hopeless = membership.store_failed_s is not None or is_rejected(membership)
+            is_hopeless = membership.store_failed_s is not None or is_barred_from_serving(
+                membership
+            )
             return membership.origin not in (refused, None) or is_hopeless or self.is_stopping
 
         if refused is None:

@@ -675,7 +675,7 @@ MUTANTS = [
     Mutant("health risen", "an automatic rollback goes below the acting version", "False"),
     Mutant("health spent", "a rollout continues after too many failures", "False"),
     Mutant("health back", "a turn ends before the program is healthy", "True"),
-    Mutant("health late", "a late probe of the replaced program counts", part="_call"),
+    Mutant("health late", "a late probe of the replaced program counts", part="_probe_number"),
     Mutant("turn serve", "a version that cannot serve is rolled out", "False"),
     Mutant("turn disk", "a step begins before it is on disk", part="saving"),
     Mutant("turn check", "an interrupted step runs again without a check", part="check_only"),
