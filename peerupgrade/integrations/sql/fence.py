@@ -16,8 +16,9 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import RefusedError
 from peerupgrade.integrations.sql.ledger import FENCE, clusters, create
 
-# A change of a table that waits for a lock makes all later statements wait, and so does a paused
-# master within a transaction. The migration fails instead, and is repeated.
+# A change of a table that waits for a lock makes all later statements on that table wait. So does a
+# master that is paused in the middle of a transaction. With these limits, the migration fails
+# instead, and is repeated.
 _LIMITS = {
     "postgresql": (
         "SET LOCAL lock_timeout = '1s'",
@@ -32,7 +33,7 @@ class Fence:
 
     Attributes:
         cluster: The name of the cluster; None for a standalone node.
-        epoch: The master's epoch; None for work that only adds, and that any member may do.
+        epoch: The master's epoch; None for work that removes nothing, which any member may do.
     """
 
     cluster: str | None
@@ -70,10 +71,11 @@ class Fence:
         if self.cluster is None or self.epoch is None:
             return
         newest = own.where(FENCE.c.epoch <= self.epoch).values(epoch=self.epoch)
+        # No row matches if a newer master has written its epoch. A paused master ends up here.
         if not connection.execute(newest).rowcount:  # mutant: SQL fence
             raise RefusedError(
-                f"epoch {self.epoch} of cluster {self.cluster!r} may not change the database: a"
-                " newer master has begun to",
+                "this node may no longer change the database, because a newer master has taken"
+                f" over from epoch {self.epoch} of cluster {self.cluster!r}",
                 rule=Rule.FENCED,
                 hint="if the database comes from another cluster's dump, or the store was"  # noqa: S608
                 f" wiped, run `DELETE FROM {FENCE.name} WHERE cluster = '{self.cluster}'`;"
