@@ -7,7 +7,7 @@ queries, alerts               SQL as text, and warnings that are always shown
 sqlstates, privileges         what the errors of the database mean
 steps, autogenerate           what Alembic's commands do differently
 columns/                      `replace_column` and `remove_column`
-copies, removals              what a removal that waits would lose or take along
+copies, removals              what a postponed removal would lose, or drop along with it
 models                        what the ORM maps
 backfills, backfill_record    what the nodes fill
 contractions, old_columns     what the nodes remove

@@ -1,4 +1,4 @@
-"""Names a database that has already lost something which the acting version still needs."""
+"""Detects a database that is ahead of the cluster, because a contraction has run too early."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ _log = logging.getLogger("peerupgrade")
 _EARLY: WeakKeyDictionary[Node, dict[str, str]] = WeakKeyDictionary()
 
 
-def _early(history: History, state: State, acting: Version | None) -> list[Revision]:
+def _early_contractions(history: History, state: State, acting: Version | None) -> list[Revision]:
+    """Return the contractions that have run, although their version is not active yet."""
     contracted = filter(state.has_contracted, history.revisions)
     return [revision for revision in contracted if acting is not None and revision.version > acting]
 
@@ -32,8 +33,8 @@ def _early(history: History, state: State, acting: Version | None) -> list[Revis
 def report_early(
     node: Node, name: str, history: History, state: State, acting: Version | None
 ) -> None:
-    """Let `peerupgrade why` show a contraction that has run before its time, or no longer."""
-    early, by_database = _early(history, state, acting), _EARLY.setdefault(node, {})
+    """Let `peerupgrade why` show a contraction that has run too early, or withdraw that report."""
+    early, by_database = _early_contractions(history, state, acting), _EARLY.setdefault(node, {})
     by_database[name] = early[-1].id if early else ""
     internals_of(node).feed(ContractedEarly(max(by_database.values())))
 
@@ -66,7 +67,8 @@ def check_models(history: History, state: State, connection: sa.Connection) -> N
 def check_ahead(node: Node, history: History, state: State, acting: Version | None) -> None:
     """Log that the database is ahead of the cluster, or refuse a start that could only fail.
 
-    A contraction that was run by hand refuses nobody, because the new release is its remedy.
+    If somebody has run a contraction by hand in the cluster's own database, the start is not
+    refused, because only the new release can work with that database.
 
     Raises:
         ConfigError: The database is new to the cluster, and a gate would point at a dropped column
@@ -79,7 +81,7 @@ def check_ahead(node: Node, history: History, state: State, acting: Version | No
             " Deploy that release, or undo the revision with `alembic downgrade`.",
             later[0],
         )
-    for revision in _early(history, state, acting):
+    for revision in _early_contractions(history, state, acting):
         problem = (
             f"the database is ahead of cluster {settings.cluster!r}: the contraction {revision.id}"
             f" of {revision.release} has run, but the cluster acts at {acting}"

@@ -33,12 +33,13 @@ def _filter(container: ops.OpContainer, due: Sequence[Footprint]) -> None:
             _filter(operation, due)
             is_due = operation.is_empty()
         else:
-            is_due = any(_does(footprint, operation) for footprint in due)
+            is_due = any(_covers(footprint, operation) for footprint in due)
         if is_due:
             container.ops.remove(operation)
 
 
-def _does(due: Footprint, operation: Any) -> bool:
+def _covers(due: Footprint, operation: Any) -> bool:
+    """Return True if a due contraction is going to do what a generated operation would do."""
     table, schema = getattr(operation, "table_name", ""), getattr(operation, "schema", None)
 
     def removes(name: Name) -> bool:

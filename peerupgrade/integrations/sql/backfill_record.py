@@ -1,13 +1,15 @@
 """What a database records about backfills, and what may be concluded from a gap in that record.
 
-A backfill computes new columns from old ones. Once a program writes the new columns, running it
-again overwrites newer values; never running it lets the contraction drop the only values. So a
-backfill without a note runs behind an open gate only if the database proves that it has never run.
+Theory of operation: a backfill computes new columns from old ones. It must run exactly once. If it
+runs again after a program has begun to write the new columns, it overwrites newer values. If it
+never runs, the contraction drops the only copy of the values. So once its version is active, a
+backfill runs only if the database proves that it has never run.
 
-A missing note is no such proof: the function may have been renamed, and the masters of older
-releases of peerupgrade record their backfills only in the store. But every master leaves its epoch
-in the fence. So the expansion and each batch note the epochs, and as long as no other one appears,
-the record has no gap. Otherwise a node writes down a question, and an operator answers it.
+A missing note is no such proof: the function may have been renamed, and masters with an older
+peerupgrade record their backfills only in the store. But every master leaves its epoch in the
+fence. So the expansion and each batch save the epochs that the fence has at that moment. As long as
+the fence shows no other epoch, no master has worked here unrecorded, and the record has no "gap".
+If there is a gap, a node writes a question into the database, and an operator answers it.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from peerupgrade.integrations.sql import ledger
 from peerupgrade.integrations.sql.ledger import COMPLETE, NOTES, Executor, Filling, Ledger, Note
 from peerupgrade.integrations.sql.queries import literal
 
-# The values of a question.
+# The values of a question: it is unanswered, the backfill is to run, or it counts as done.
 UNKNOWN, RUN, DONE = "unknown", "run", "done"
 
 
@@ -34,7 +36,7 @@ def note_first_expansion(
 def note_masters(
     executor: Executor, release: str, masters: Collection[str], backfill: str = ""
 ) -> None:
-    """Note the masters up to which the record of one backfill, or of all, has no gap."""
+    """Note the masters whose work is fully recorded, for one backfill or for the whole release."""
     ledger.write(executor, Note.MASTERS, release, "\n".join(sorted(masters)), backfill)
 
 
@@ -55,7 +57,7 @@ def has_gap(known: Ledger, release: str, name: str, masters: set[str]) -> bool:
 
 
 def is_complete(known: Ledger, release: str, name: str) -> bool:
-    """Return True if a backfill has recorded its end, or an operator has."""
+    """Return True if a backfill has recorded its end, or an operator has declared it done."""
     is_recorded = known.get(Note.BACKFILL, release, name) == COMPLETE
     return is_recorded or known.get(Note.QUESTION, release, name) == DONE
 

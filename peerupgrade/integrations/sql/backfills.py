@@ -75,27 +75,33 @@ class Registered:
         known, release = state.ledger, self.release
         if answer := known.get(Note.QUESTION, release, self.name):
             return answer != backfill_record.RUN
+        # A master with an older peerupgrade may have run the backfill without leaving a note here.
         # mutant: backfill gap
         if is_active and backfill_record.has_gap(known, release, self.name, state.masters):
             return True
         begun = known.named(Note.BACKFILL, release).keys()
         if self.name in begun:
             return False
+        # The release's backfills were complete, so this one was added or renamed afterwards.
         if known.get(Note.RELEASE, release) == Filling.DONE:  # mutant: backfill late
             return True
         has_expansion = any(
             one.phase == EXPAND and not one.contracts for one in self.history.of(self.version)
         )
+        # An older peerupgrade has applied the expansion, so only the store knew of its backfills.
         if is_active and has_expansion and self.is_unrecorded(state):  # mutant: backfill unrecorded
             return True
         former_names = begun - {one.name for one in registered if one.version == self.version}
+        # A recorded backfill that is no longer registered may be this one, under its former name.
         return bool(former_names) and (is_active or self.is_ungated())  # mutant: backfill renamed
 
     def is_ungated(self) -> bool:
         """Return True if this release uses the new columns whatever the acting version is.
 
-        Models show that by mapping a new column, and none of the old ones. Without a trigger, an
-        early backfill would be of no use, because the old release would outdate it.
+        If `before_serving` is not given, the answer is inferred from the models: they map a new
+        column, and none of the old ones. The expansion must also have a trigger. Without one, an
+        early backfill would be useless, because the old release's writes would make its results
+        outdated.
         """
         if self.before_serving is not None:
             return self.before_serving
@@ -139,7 +145,8 @@ class Registered:
     def _batch(self, engine: sa.Engine, fence: Fence, first: Any, rows: int) -> Any:
         own = {"kind": Note.BACKFILL.value, "subject": self.release, "name": self.name}
         with engine.connect() as connection:
-            fence.enter(connection)  # so several nodes take turns, and repeat no batch
+            # The fence's lock makes several nodes take turns, so that none repeats a batch.
+            fence.enter(connection)
             saved = connection.scalar(sa.select(NOTES.c.value).filter_by(**own))
             if saved == COMPLETE:
                 return None

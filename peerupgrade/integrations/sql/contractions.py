@@ -2,11 +2,11 @@
 
 A contraction cannot be undone, so all of this must hold:
 
-- Older releases are gone. That is noted once, and the revision's own delay counts from then.
+- Older releases are gone. The time is noted once, and `contract_after` counts from then.
 - Its backfills are complete, and its new columns are filled.
-- No member maps what it removes. The release that stops mapping a column has the same version as
-  the one before it, so each member notes its models in the database. After the last such member,
-  another bake time keeps the way back open.
+- No member maps what it removes. Versions cannot show that, because the release that stops mapping
+  a column may have the same version as the one before it. So each member notes its models in the
+  database. After the last such member has gone, another bake time keeps a rollback possible.
 - It does not overtake a due contraction that concerns the same table or column.
 - No value is lost with an old column, and nothing needs it; see `old_columns` and `removals`.
 """
@@ -36,7 +36,7 @@ from peerupgrade.integrations.sql.table_locks import briefly, repeating
 
 _log = logging.getLogger("peerupgrade")
 
-_ATTEMPTS = 6  # after these, operators are told, and the cluster tries again later
+_ATTEMPTS = 6  # after this many, operators are told, and the cluster tries again later
 
 
 class _StillMappedError(Exception):
@@ -49,22 +49,26 @@ class Contractions:
     def __init__(self, engine: sa.Engine, history: History) -> None:
         self._engine, self._history = engine, history
 
-    def _mapping(self, revision: Revision, known: Ledger) -> MappedColumn | None:
+    def _mapped_column(self, revision: Revision, known: Ledger) -> MappedColumn | None:
         """Return a column that this process maps, and that the contraction removes."""
         found = (Name(*one.split("\n")) for one in known.named(Note.REMOVES, revision.id))
         lost = {*due_footprint(revision.script, known).lost, *found}
+        # An ORM selects every mapped column, so all queries of such a model would fail.
         columns = mapped_columns(self._history.modules)  # mutant: mapped column
         return min((column for column in columns if column.name.is_in(lost)), key=str, default=None)
 
     def note_models(self, state: State, member: str) -> None:
-        """Tell the other members which contractions this one cannot live with."""
+        """Note in the database which contractions would remove a column that this member maps."""
         for revision in filter(state.owes, self._history.revisions):
-            column = self._mapping(revision, state.ledger)
+            column = self._mapped_column(revision, state.ledger)
             if column and state.ledger.get(Note.MAPPED, revision.id, member) is None:
                 with self._engine.begin() as connection:
                     ledger.write(connection, Note.MAPPED, revision.id, column, member)
             elif not column and state.ledger.get(Note.MAPPED, revision.id, member):
-                with self._engine.begin() as connection:  # a named node has another release now
+                # The member has come back under its name, with a release that no longer maps the
+                # column. The note is moved to a name that no member has. `_timing_wait` then treats
+                # it like that of a member that has left, and starts a bake time.
+                with self._engine.begin() as connection:
                     ledger.erase(connection, revision.id, Note.MAPPED, name=member)
                     ledger.write(connection, Note.MAPPED, revision.id, "", f"{member} before")
 
@@ -85,11 +89,13 @@ class Contractions:
             known = Ledger.read(connection)
             if not known.is_due(revision.id):
                 return None
-            timing = self._timing(connection, revision, known, limits) if limits else None
+            timing = self._timing_wait(connection, revision, known, limits) if limits else None
             if wait := self._obstacle(revision, known) or timing:
                 return wait
-            is_by_hand = revision.phase == CONTRACT
-            reason = removals.obstacle(connection, revision.script, known) if is_by_hand else ""
+            is_hand_written = revision.phase == CONTRACT
+            reason = (
+                removals.obstacle(connection, revision.script, known) if is_hand_written else ""
+            )
             return Wait(reason, needs_operator=True) if reason else None
 
     def run(self, revision: Revision, fence: Fence) -> Wait | None:
@@ -104,54 +110,67 @@ class Contractions:
         return None
 
     def _obstacle(self, revision: Revision, known: Ledger) -> Wait | None:
-        if column := self._mapping(revision, known):
+        """Return why the state of the database or this process's models forbid a contraction."""
+        if column := self._mapped_column(revision, known):
             return _still_mapped(column)
+        # Until the backfills are complete, the old columns have the only copy of some values.
         if wait := backfill_record.unfinished(known, revision.release):  # mutant: backfill first
             return wait
+        # The same holds for the new columns of `replace_column`.
         if work.unfilled(known, [revision.id]):  # mutant: drop unfilled
             return Wait(
                 "its new columns are not filled. Run `alembic upgrade head`", needs_operator=True
             )
         own = due_footprint(revision.script, known)
         ancestors = self._history.ancestry([revision.id])
+        # An earlier contraction that is still due may read what this one removes.
         for earlier in self._history.revisions:  # mutant: drop order
             if earlier is not revision and earlier.id in ancestors and known.is_due(earlier.id):
                 if reason := dependency(revision.script, own, earlier.script, known):
                     return Wait(f"it cannot overtake {earlier.id}, because {reason}")
+                # The order is also kept if the source does not show all that this revision changes,
+                # or if both belong to one release, whose author relies on their order.
                 # mutant: same release
                 if not own.is_complete or earlier.release == revision.release:
                     return Wait(f"it follows {earlier.id}")
         return None
 
-    def _timing(
+    def _timing_wait(
         self,
         connection: sa.Connection,
         revision: Revision,
         known: Ledger,
         limits: ContractionLimits,
     ) -> Wait | None:
+        """Return why it is too early for a contraction, and remove the notes of former members."""
         models = known.named(Note.MAPPED, revision.id)
         unmapped_ms = known.get(Note.UNMAPPED, revision.id)
         for member in models.keys() - limits.members:
             unmapped_ms = str(limits.now_ms)
             ledger.erase(connection, revision.id, Note.MAPPED, name=member)
             ledger.write(connection, Note.UNMAPPED, revision.id, unmapped_ms)
+        # Another member may have other models than this process, even at the same version.
         if present := sorted(models.keys() & limits.members):  # mutant: member maps
             return _still_mapped(f"on {present[0]}, {models[present[0]]}")
         cleared_ms = int(known.get(Note.CLEARED, revision.id) or limits.now_ms)
+        # The author may want to keep the old values for a while after the old release is gone.
         delay_ms = self._history.delay_ms(revision)  # mutant: contract_after
         if delay_ms and limits.now_ms < cleared_ms + delay_ms:
             return Wait(HAS_DELAY, cleared_ms + delay_ms)
+        # A member that lacks the revision cannot have noted its models, and may still map the
+        # column.
         # mutant: divided drop
-        if limits.is_divided:  # a member without the revision cannot have noted its models
+        if limits.is_divided:
             return limits.doubt
+        # The release that last mapped the column must be able to return for another bake time.
         # mutant: unmapped bake
         return None if unmapped_ms is None else limits.bake_wait(int(unmapped_ms))
 
     def _run(self, revision: Revision, fence: Fence) -> None:
         with self._engine.connect() as connection:
             context = self._history.context(connection)
-            # The fence lets one node work at a time, but only until the first commit.
+            # The fence lets only one node work at a time, but its lock ends with the first commit.
+            # A revision that commits by itself therefore needs the advisory lock, too.
             commits = revision.footprint.commits
             with (
                 exclusive(connection) if commits else nullcontext(),
@@ -169,6 +188,7 @@ class Contractions:
         optional = {name for name in altered if allows_null(connection, name)}
         revision.script.module.upgrade(**self._history.arguments(revision.script))
         if lost := mapped - existing(connection, mapped):
+            # The source did not show this removal, so `check` missed it. Roll it back.
             raise _StillMappedError(min(lost, key=str))  # mutant: hidden drop
         fence.enter(connection)
         required = {name for name in optional if not allows_null(connection, name)}
@@ -178,7 +198,7 @@ class Contractions:
 
 
 def fenced(connection: sa.Connection, fence: Fence, change: Callable[[], object]) -> None:
-    """Change tables behind the fence, and give way to the application a few times."""
+    """Change tables after entering the fence, and retry a few times if a table is locked."""
     enter = partial(fence.enter, connection)
     repeating(connection, lambda: briefly(connection, change), enter, _ATTEMPTS)
 

@@ -1,4 +1,4 @@
-"""Takes a due contraction through its checks to its end, and asks the cluster in between."""
+"""Checks and runs a due contraction, and asks the cluster again before an old column is dropped."""
 
 from __future__ import annotations
 
@@ -53,7 +53,8 @@ class Contractor:
         )
         with cancellable_pause() as pause:
             wait = await in_thread(columns.inspect, pause)
-        if wait is None and limits is not None:  # that may have taken minutes
+        if wait is None and limits is not None:
+            # The comparison may have taken minutes, in which an operator may have set a hold.
             now = await self.limits()  # mutant: late hold
             wait = now.halt or await in_thread(self.contractions.check, revision, fence, now)
         return wait or await in_thread(columns.drop)

@@ -1,11 +1,12 @@
 """Refuses an upgrade that copies a column or a table, and then leaves its removal to the cluster.
 
-Plain Alembic would remove it at once, so the previous release would fail to write there. If the
-removal waits, those writes succeed, but they come after the copy and are lost with the drop.
+Theory of operation: plain Alembic would remove the original at once, so the previous release would
+fail to write there. If the removal waits, those writes succeed, but they come after the copy and
+are lost with the drop.
 
-The source of the revisions decides, so the refusal comes before any of them has run, and a database
-without rows gets the same answer as production. Any read in a revision that also writes rows counts
-as a copy, because the values may pass through Python.
+The check reads the source of the revisions, and not the database. So the refusal comes before any
+of them has run, and a database without rows gets the same answer as production. Any read in a
+revision that also writes rows counts as a copy, because the values may pass through Python.
 """
 
 from __future__ import annotations
@@ -69,16 +70,19 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
 def _syncs(revision: Footprint, name: Name) -> bool:
     """Return True if the revision has a trigger that may pass on later writes to `name`."""
     tables = {table for one in revision.statements for table in _TRIGGER.findall(one)}
+    # A trigger on another table does not see these writes, so it cannot excuse the copy.
     # mutant: other trigger
     is_elsewhere = tables and tables.isdisjoint((name.table.rpartition(".")[2], UNKNOWN))
     return revision.has_trigger and revision.mentions(name) and not is_elsewhere
 
 
 def _overwrites(revision: Footprint, name: Name) -> bool:
+    """Return True if a revision copies `name` into existing rows."""
     return "update" in revision.sql_words | revision.calls and _copies(revision, name)
 
 
 def _copies(revision: Footprint, name: Name) -> bool:
+    """Return True if a revision writes rows, and reads the column or table `name`."""
     statements = [one for one in revision.statements if not _DEFINITION.match(one)]
     if not (any(map(_WRITE.search, statements)) or revision.calls & _WRITING_CALLS):
         return False
@@ -92,6 +96,7 @@ def _copies(revision: Footprint, name: Name) -> bool:
 
 
 def _reads(statement: str, name: Name) -> bool:
+    """Return True if an SQL statement uses the column or table `name` as a source of values."""
     table, sources = name.table.rpartition(".")[2], _ASSIGNED.sub(" ", _TARGET.sub(" ", statement))
     if not (has_word(sources, table) and (_WRITE.search(statement) or "select" in statement)):
         return False

@@ -1,11 +1,12 @@
 """When a node works on its database: at its start, in the hooks of a raise, and to catch up.
 
-At each of these moments, the node reads what the database still needs, and does the part that is
-allowed. So it does not matter which hooks the store remembers.
+Theory of operation: at each of these moments, the node reads what the database still needs, and
+does the part that is allowed. So it does not matter which hooks the store remembers.
 
 A server applies the expansions that it needs before it serves, and waits if it cannot. It does not
-apply them again while it runs, because that would undo an operator's downgrade. An observer and a
-mere command (`mere_command.py`) apply no revision at all.
+apply them again while it runs, because that would undo an operator's downgrade. An observer applies
+no revision at all. Neither does a process that only runs a tool's command, such as `flask db`; see
+`mere_command`.
 """
 
 from __future__ import annotations
@@ -77,9 +78,9 @@ class SqlDatabase:
         self.backfills: list[Registered] = []
         self.latency = LatencyMeter()
         self._prepared: tuple[object, Version | None] = (None, None)  # a lifetime and its version
-        self._judged: object = None  # the lifetime for which `_is_command` holds
+        self._checked_lifetime: object = None  # the lifetime in which `_is_command` was determined
         self._is_command = False
-        self._is_unchecked = False  # the database was down when the node began to serve
+        self._is_unchecked = False  # whether the database was down when the node began to serve
 
     @property
     def fingerprint(self) -> str:
@@ -104,7 +105,7 @@ class SqlDatabase:
 
         return await in_thread(boundary()(run))
 
-    def _brief(self, error: Exception) -> str:
+    def _short_error(self, error: Exception) -> str:
         said = str(denial(error, self._engine.url) or error)
         return masked(said.partition("\n")[0]) or "it does not answer"
 
@@ -113,23 +114,24 @@ class SqlDatabase:
 
     # --- before the program uses a version --------------------------------------------------------
 
-    def _begin_lifetime(self) -> None:
+    def _detect_command(self) -> None:
+        """Find out, once per lifetime of the node, whether this process only runs a command."""
         lifetime = internals_of(self._node).process.lifetime
-        if self._judged is not lifetime:
-            self._judged, self._is_command = lifetime, is_mere_command()
+        if self._checked_lifetime is not lifetime:
+            self._checked_lifetime, self._is_command = lifetime, is_mere_command()
 
     @property
-    def _serves(self) -> bool:
+    def _is_server(self) -> bool:
         """Whether this process applies the expansions that it needs, and waits for them."""
         return not (self._is_command or self._node.settings.observer)
 
     async def prepare_to_join(self) -> None:
         """Provide the columns that the release needs at any acting version.
 
-        A node that has to wait for them is no member yet, so its bake time does not run. A program
-        that awaits only `start` gets them, too.
+        This runs before the node joins. So the bake time does not run while the node waits for the
+        columns, and a program that awaits only `start` gets them, too.
         """
-        self._begin_lifetime()
+        self._detect_command()
         if not self._needed(None):
             return
         with suppress(SQLAlchemyError, TimeoutError):  # `prepare` tries again, and reports it
@@ -143,17 +145,19 @@ class SqlDatabase:
     async def prepare(self, acting: Version | None) -> None:
         """Give the database what this process needs to serve."""
         if self._node.settings.standalone:
-            await self._prepare_alone(acting)
+            await self._prepare_standalone(acting)
             return
-        self._begin_lifetime()
+        self._detect_command()
         self._prepared = internals_of(self._node).process.lifetime, acting
-        patience_s = (self._node.settings.start_timeout_s or inf) if self._serves else 0
+        patience_s = (self._node.settings.start_timeout_s or inf) if self._is_server else 0
         if (state := await self._state_at_start(patience_s)) is not None:
-            if state.foreign and self._serves:
-                with suppress(SQLAlchemyError):  # an outage stops no start
+            if state.foreign and self._is_server:
+                with suppress(SQLAlchemyError):  # an outage of the database must not fail the start
                     await self._connected(partial(check_models, self._history, state))
             check_ahead(self._node, self._history, state, acting)
-            for wait in await self._provide(await self._await_expansions(state, acting), acting):
+            for wait in await self._provide_columns(
+                await self._await_expansions(state, acting), acting
+            ):
                 _log.error("%s: %s.", self._node.settings.name, wait.reason)
 
     async def switch(self, version: str, _previous: str | None) -> None:
@@ -162,19 +166,23 @@ class SqlDatabase:
         acting = self._node.scheme.parse(version)
         if self._prepared[0] is lifetime and self._prepared[1] != acting:
             if (state := await self._state_at_start()) is not None:
-                await self._provide(await self._apply_needed(state, acting), acting)
+                await self._provide_columns(await self._apply_needed(state, acting), acting)
             self._prepared = lifetime, acting
 
     async def _state_at_start(self, patience_s: float = 0) -> State | None:
-        """Read the state. A database that stays down stops only a release that has no gate."""
-        name, clock, told = self._node.settings.name, asyncio.get_running_loop().time, ""
+        """Read the state of the database; None if it is down, and the release can start without it.
+
+        If the release uses new columns without a gate, and they may be unfilled, this keeps trying
+        for `patience_s`, and then raises `UnavailableError`.
+        """
+        name, clock, logged = self._node.settings.name, asyncio.get_running_loop().time, ""
         until_s, database = clock() + patience_s, self._engine.url.database
         while True:
             try:
                 async with asyncio.timeout(_ANSWER_S):
                     state = await self._state()
             except (SQLAlchemyError, TimeoutError) as error:
-                problem = f"the database {database} cannot be read ({self._brief(error)})"
+                problem = f"the database {database} cannot be read ({self._short_error(error)})"
             else:
                 self._is_unchecked = False
                 return state
@@ -186,8 +194,8 @@ class SqlDatabase:
             if is_late:
                 hint = "start again when it can; this release may need columns that are not filled"
                 raise UnavailableError(problem, hint=hint)
-            if problem != told:
-                _log.warning("%s: It does not serve yet, because %s.", name, told := problem)
+            if problem != logged:
+                _log.warning("%s: It does not serve yet, because %s.", name, logged := problem)
             await self._pause()
 
     async def _pause(self) -> None:
@@ -196,7 +204,7 @@ class SqlDatabase:
             raise UnavailableError("the node was stopped while it waited for its database")
 
     def _needed(self, acting: Version | None) -> list[Revision]:
-        """Return the expansions that no closed gate keeps this release from using."""
+        """Return the expansions that this release uses: those that are active, or have no gate."""
         ungated = {one.version for one in self.backfills if one.is_ungated()}
         return [
             one
@@ -210,7 +218,7 @@ class SqlDatabase:
     def _unfinished(self, state: State, acting: Version | None) -> list[Revision]:
         """Return the needed expansions that are missing or unfilled, if this process serves."""
         unfilled = {revision for revision, _ in work.unfilled(state.ledger, state.applied)}
-        needed = self._needed(acting) if self._serves else []
+        needed = self._needed(acting) if self._is_server else []
         return [one for one in needed if state.lacks(one) or one.id in unfilled]
 
     async def _apply_needed(self, state: State, acting: Version | None) -> State:
@@ -224,7 +232,7 @@ class SqlDatabase:
 
     async def _await_expansions(self, state: State, acting: Version | None) -> State:
         """Repeat `_apply_needed` until it succeeds, or somebody else has applied the revisions."""
-        name, told = self._node.settings.name, ""
+        name, logged = self._node.settings.name, ""
         clock, due_s, retry_s = asyncio.get_running_loop().time, -inf, _POLL_S
         while missing := self._unfinished(state, acting):
             if due_s == -inf:
@@ -233,8 +241,8 @@ class SqlDatabase:
                 try:
                     return await self._apply_needed(state, acting)
                 except Exception as error:  # noqa: BLE001 - a revision may raise anything
-                    if (reason := self._explained(error)) != told:
-                        _log.error(_WAITING, name, missing[0].id, told := reason)
+                    if (reason := self._full_error(error)) != logged:
+                        _log.error(_WAITING, name, missing[0].id, logged := reason)
                 # Each attempt may lock a table of the running release for a moment.
                 due_s, retry_s = clock() + retry_s, _RETRY.after(retry_s)
             await self._pause()
@@ -242,24 +250,26 @@ class SqlDatabase:
                 state = await self._state()
         return state
 
-    def _explained(self, error: Exception) -> str:
-        whole = masked(str(error)) if isinstance(error, ConfigError) else self._brief(error)
+    def _full_error(self, error: Exception) -> str:
+        whole = masked(str(error)) if isinstance(error, ConfigError) else self._short_error(error)
         return " ".join((f"{type(error).__name__}: {whole}", *getattr(error, "__notes__", ())))
 
     def _may_lack_columns(self, *, is_late: bool) -> bool:
         """Return True unless a raise has shown that all columns without a gate are filled.
 
-        A cluster that has formed at its version has shown nothing. But it may have served for
-        months, so it is trusted once the start has waited long enough.
+        If the cluster has formed at its acting version, there was no raise, and so there is no
+        proof. But such a cluster may have served for months. So with `is_late`, when the start has
+        waited long enough, its acting version is trusted anyway.
         """
         ungated = [one.version for one in self._history.revisions if one.footprint.uses_helpers]
         ungated += [backfill.version for backfill in self.backfills if backfill.before_serving]
         record = internals_of(self._node).membership.record
+        # A raise sets the floor and the acting version in two commits. Forming sets both in one.
         has_risen = record is not None and record.raised_revision != record.floor_revision
         proven = record.acting if record is not None and (has_risen or is_late) else None
         return any(proven is None or version > proven for version in ungated)
 
-    async def _provide(self, state: State, acting: Version | None) -> list[Wait]:
+    async def _provide_columns(self, state: State, acting: Version | None) -> list[Wait]:
         """Fill what this process needs, and return what only an operator can provide."""
         report_early(self._node, self.name, self._history, state, acting)
         if not state.applied:
@@ -268,25 +278,29 @@ class SqlDatabase:
             await in_thread(self._fence().create, self._engine)
             await in_thread(self._contractions.note_models, state, self._node.settings.name)
         except SQLAlchemyError as error:
-            _log.warning("The tables of peerupgrade cannot be written (%s).", self._brief(error))
+            _log.warning(
+                "The tables of peerupgrade cannot be written (%s).", self._short_error(error)
+            )
         with explaining_denials(self._engine.url):
             for _ in range(_ATTEMPTS - 1):
                 try:
-                    return await self._fill_up(state, acting)
+                    return await self._fill_needed(state, acting)
                 except OperationalError as error:  # a table was locked, or another node was faster
-                    _log.warning("Trying again to prepare the database (%s).", self._brief(error))
+                    _log.warning(
+                        "Trying again to prepare the database (%s).", self._short_error(error)
+                    )
                 await asyncio.sleep(1)
                 state = await self._state()
-            return await self._fill_up(state, acting)
+            return await self._fill_needed(state, acting)
 
-    async def _fill_up(self, state: State, acting: Version | None) -> list[Wait]:
-        """Fill whatever no closed gate keeps this release from using."""
+    async def _fill_needed(self, state: State, acting: Version | None) -> list[Wait]:
+        """Fill the columns that this release uses, and return what needs an operator."""
         revisions, fence = self._history.revisions, self._fence()
         versions = {one.version for one in revisions} | {one.version for one in self.backfills}
         active = {version for version in versions if acting is not None and version <= acting}
         backfills = [one for one in self.backfills if one.version in active or one.is_ungated()]
         missing = list(filter(state.lacks, self._needed(acting)))
-        waits = [_lacking(revision.id) for revision in missing[:1]]
+        waits = [_missing_revision_wait(revision.id) for revision in missing[:1]]
         if work.unfilled(state.ledger, state.applied):
             _log.warning(_FILLING)
             await self._expand([], fence)
@@ -306,6 +320,7 @@ class SqlDatabase:
 
     async def _question(self, backfill: Registered, state: State, *, is_active: bool) -> str:
         """Record and return the question about a backfill of unknown state; "" if it may run."""
+        # A backfill that has run before would overwrite the values that were written since.
         # mutant: backfill twice
         if not backfill.is_in_doubt(state, self.backfills, is_active=is_active):
             return ""
@@ -315,6 +330,7 @@ class SqlDatabase:
         return backfill_record.question(release, name)
 
     async def _note_open_gates(self, state: State, active: set[Version]) -> None:
+        """Record for each active release that its backfills are over, or that none is known."""
         with_backfills = {backfill.version for backfill in self.backfills}
         for revision in self._history.revisions:
             filling = Filling.DONE if revision.version in with_backfills else Filling.NONE_KNOWN
@@ -363,11 +379,12 @@ class SqlDatabase:
         with cancellable_pause() as pause:
             await self._connected(expand)
 
-    async def _prepare_alone(self, installed: Version | None) -> None:
+    async def _prepare_standalone(self, installed: Version | None) -> None:
         state = await self._state_at_start()
         if state is None or not state.ledger.phases:
             return
         due = [one for one in self._history.revisions if state.ledger.is_due(one.id)]
+        # A standalone node runs contractions at once, which would break the members of a cluster.
         if state.clusters:  # mutant: laptop
             _log.warning(
                 "This node stands alone, and changes nothing in the database %s, which belongs to"
@@ -376,7 +393,7 @@ class SqlDatabase:
             )
             return
         await in_thread(self._fence().create, self._engine)
-        for lack in await self._fill_up(state, installed):
+        for lack in await self._fill_needed(state, installed):
             _log.warning("%s", lack.reason)
         for revision in due:
             if wait := await self._contractor.attempt(revision, self._fence(), None):
@@ -432,7 +449,9 @@ class SqlDatabase:
         limits = await self._contractor.limits()
         for revision in revisions:
             await self._apply(revision, fence)
-        await self._fill_up(state := await self._state(), version)
+        await self._fill_needed(state := await self._state(), version)
+        # The raise proves nothing if a member lacks these contractions. `catch_up` runs them later.
+        # The hook reports all its work as done, because it would otherwise count as skipped.
         if limits.is_divided:  # mutant: divided raise
             await hook.save(None, done=len(revisions), total=len(revisions))
             return
@@ -453,7 +472,7 @@ class SqlDatabase:
     # --- catching up ------------------------------------------------------------------------------
 
     async def catch_up(self, limits: ContractionLimits) -> Wait | None:
-        """Run the contractions that are due, although no hook is."""
+        """Run the due contractions that no hook will run, and return the most urgent wait."""
         if not self._history.revisions:
             return None
         with explaining_denials(self._engine.url):
@@ -461,15 +480,15 @@ class SqlDatabase:
             if self._is_unchecked:
                 state = await self._apply_needed(state, acting)
                 self._is_unchecked = False
-            lacks = await self._provide(state, acting)
+            lacks = await self._provide_columns(state, acting)
             waits = lacks + [
-                await self._catch_up_on(revision, state, limits)
+                await self._catch_up_revision(revision, state, limits)
                 for revision in filter(state.owes, self._history.revisions)
                 if revision.version <= limits.data
             ]
         return min(filter(None, waits), key=_urgency, default=None)
 
-    async def _catch_up_on(
+    async def _catch_up_revision(
         self, revision: Revision, state: State, limits: ContractionLimits
     ) -> Wait | None:
         fence = self._fence(limits.epoch)
@@ -477,32 +496,35 @@ class SqlDatabase:
             await self._note(revision, fence, Note.SKIPPED, limits)
             return None
         is_cleared = state.ledger.get(Note.CLEARED, revision.id) is not None
+        # A change that the author forgot to list looks like a retired one, but was never active.
         if not is_cleared and self._history.may_be_forgotten(revision):  # mutant: unlisted change
-            return about(revision, _unlisted(revision.release))
+            return about(revision, _unlisted_change_wait(revision.release))
+        # Until a contraction is cleared, an older release may still be using its columns.
         if wait := limits.halt or (None if is_cleared else limits.doubt):  # mutant: drop early
             return about(revision, wait)
         if not is_cleared:
             if state.lacks(revision):
                 marked = {one.id for one in self._history.revisions if one.phase == CONTRACT}
                 if set(self._history.ancestry([revision.id])) - state.applied - marked:
-                    return _lacking(revision.id)
+                    return _missing_revision_wait(revision.id)
                 await self._expand([revision], fence)  # this only marks contractions as due
             await self._note(revision, fence, Note.CLEARED, limits)
         return await self._contractor.attempt(revision, fence, limits)
 
 
 def _urgency(wait: Wait) -> tuple[bool, bool, int]:
+    """Sort waits: first those that need an operator, then those with the earliest known end."""
     return not wait.needs_operator, not wait.until_ms, wait.until_ms
 
 
-def _lacking(revision: str) -> Wait:
+def _missing_revision_wait(revision: str) -> Wait:
     return Wait(
         f"the database lacks the revision {revision} of this release. Run `alembic upgrade head`",
         needs_operator=True,
     )
 
 
-def _unlisted(name: str) -> Wait:
+def _unlisted_change_wait(name: str) -> Wait:
     return Wait(
         f"its change is not in `changes`, and was never seen active in this database. Append"
         f" {name!r} to `changes`",

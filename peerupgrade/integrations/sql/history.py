@@ -1,4 +1,4 @@
-"""A project's labelled revisions in the versions of its node, and how far a database has got."""
+"""A project's labelled revisions, with their versions, and which of them a database has applied."""
 
 from __future__ import annotations
 
@@ -25,12 +25,14 @@ from peerupgrade.integrations.sql.labels import CONTRACT, EXPAND, footprint_of, 
 from peerupgrade.integrations.sql.ledger import DUE, Ledger, clusters, masters
 from peerupgrade.integrations.sql.steps import Steps
 
-_OPERATIONS: dict[int, Any] = {}  # locks by process, because a fork may copy one that is held
+# The lock for `alembic.op`, by process id. A forked child needs its own, because it may have
+# inherited the parent's lock in the locked state.
+_OPERATIONS: dict[int, Any] = {}
 
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """A labelled revision. That of a retired change has the version "0"."""
+    """A labelled revision. If its change was retired, its version is "0"."""
 
     id: str
     script: Script
@@ -122,7 +124,11 @@ class History:
         )
 
     def _may_be_retired(self, script: Script, scheme: Scheme) -> bool:
-        """Tell a retired name from a misspelt one: it is counted, and precedes the listed names."""
+        """Return True if a release that the scheme does not know can be a retired change.
+
+        Otherwise its name is misspelt. A retired change must be covered by the count in
+        "N-dropped", and its revision must not come after that of a change which is still listed.
+        """
         retired = {revision.release for revision in self.revisions if revision.is_retired}
         if label(script)[0] in retired:
             return True
@@ -130,9 +136,10 @@ class History:
         return len(retired) < scheme.dropped and listed.isdisjoint(self.ancestry([script.revision]))
 
     def may_be_forgotten(self, revision: Revision) -> bool:
-        """Return True if nothing in the history shows that an unlisted name is an old one.
+        """Return True if a change looks retired, but may just have been left out of `changes`.
 
-        A count such as "1-dropped" may also stand for a change that had no revision.
+        The count in "1-dropped" is no proof, because it may stand for a change without a revision.
+        A change is known to be old only if the revision of a listed change comes after it.
         """
         listed = (one.id for one in self.revisions if not one.is_retired)
         return revision.is_retired and revision.id not in self.ancestry(listed)
@@ -166,7 +173,8 @@ class History:
 
     def state(self, connection: sa.Connection) -> State:
         """Read the state of a database."""
-        # A `MigrationContext` would log two lines each time.
+        # The version table is read directly, because a `MigrationContext` would log two lines each
+        # time.
         table = self._options.get("version_table", "alembic_version")
         schema, heads = self._options.get("version_table_schema"), list[str]()
         if sa.inspect(connection).has_table(table, schema):
@@ -205,7 +213,8 @@ class History:
             Steps(context, self._scripts).upgrading(steps, begin)
             return steps
 
-        # The fence again at the end: an `autocommit_block` may have ended the first transaction.
+        # The fence is entered again at the end of each revision, because an `autocommit_block` may
+        # have ended the first transaction.
         context = self.context(connection, fn=pending, on_version_apply=(enter,))
         with operations(context):
             context.run_migrations(**self.arguments(self._all[revision]))

@@ -47,7 +47,8 @@ def label(script: Script) -> tuple[str, str]:
     """Return a revision's release and phase, or two empty strings, in a project that has labels.
 
     Raises:
-        ConfigError: The revision has only one of the two, which would let a removal run at once.
+        ConfigError: The revision has only one of the two, which would let a contraction run at
+            once.
     """
     release, phase = _values(script)
     if is_labelled(script):

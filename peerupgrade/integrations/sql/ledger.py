@@ -1,7 +1,8 @@
 """What peerupgrade records in the application's database.
 
-The record is written in the same transaction as the work, and is backed up and restored with the
-data. So it stays true when the store is replaced, and the store does not.
+The ledger is written in the same transaction as the work that it records, and is backed up and
+restored with the data. So it stays correct when the store is replaced or the database is restored.
+The same facts in the store would not.
 """
 
 from __future__ import annotations
@@ -49,19 +50,28 @@ OWN_TABLES = frozenset(_TABLES.tables)
 
 
 class Note(StrEnum):
-    """The kinds of notes. The subject of the first four is a release, and otherwise a revision."""
+    """The kinds of notes in the ledger.
+
+    A note has a subject, a name and a value. The subject of the first four kinds is a release, and
+    that of the others is a revision. Below, "by ..." says what the name is, followed by the value.
+    """
 
     RELEASE = "release"  # a `Filling`
     BACKFILL = "backfill"  # by name: its last key as JSON, or `COMPLETE`
-    MASTERS = "masters"  # by backfill, or for all: the fence when the record had no gap
+    # By backfill, or without a name for all: the epochs whose work is fully recorded.
+    MASTERS = "masters"
     QUESTION = "question"  # by backfill: whether it has run; an operator writes the answer
-    PARENTS = "parents"  # of a revision that older releases can live with, one in each line
+    # The parents, one in each line. Only revisions that older releases can work with have this
+    # note.
+    PARENTS = "parents"
     COLUMN = "column"  # by column: a `ColumnChange` whose old column is still there
-    DROPPED = "dropped"  # the same afterwards, for a downgrade
+    DROPPED = "dropped"  # by column: a `ColumnChange` after its drop, kept for a downgrade
     RETURNING = "returning"  # by column: the opposite change, which a downgrade has begun
     DOWNGRADED = "downgraded"  # that downgrade has already run the revision's own function
-    FINDING = "finding"  # a `Wait`: what the last look at the old columns has shown, and until when
-    REMOVES = "removes"  # by column: a removal that only running the contraction has shown
+    # A `Wait` with the result of the last inspection of the old columns, and when that expires.
+    FINDING = "finding"
+    # By column: the contraction removes it, although its source does not show that.
+    REMOVES = "removes"
     DEPENDENTS = "dependents"  # by column or table: what used it when its contraction was marked
     TAKEN = "taken"  # by column or table: a contraction has removed it, or set NOT NULL
     CLEARED = "cleared"  # since when no older release runs, by the store's clock
@@ -79,7 +89,7 @@ class Filling(StrEnum):
     NEEDLESS = "needless"  # the database was created with the release
     OPEN = "open"  # an expansion has run in an existing database
     NONE_KNOWN = "none known"  # a program without backfills has acted at the release
-    DONE = "done"  # the gate has been open
+    DONE = "done"  # its gate has been open, so the new columns may be in use
 
 
 class Executor(Protocol):
@@ -118,7 +128,12 @@ class Ledger:
         return bool(is_open) and self.get(Note.SKIPPED, revision) is None
 
     def trace(self, heads: Iterable[str], known: set[str]) -> tuple[set[str], set[str]]:
-        """Follow the revisions of a later release back to the `known` ones; return both kinds."""
+        """Follow `heads` back through their noted parents, until `known` revisions are reached.
+
+        Returns:
+            The unknown revisions on the way, which belong to a later release, and the known ones
+            at which the search has ended.
+        """
         reached, waiting = set(), list(heads)
         while waiting:
             revision = waiting.pop()

@@ -1,14 +1,14 @@
 """Makes Alembic commands that change one PostgreSQL database wait for each other.
 
 Theory of operation: a command holds an advisory lock in an idle transaction on a second connection.
-A lock of its own transaction would end too early, because `autocommit_block` and
-`transaction_per_migration` commit in between. A lock of its session would be left behind by a
+A lock in the command's own transaction would end too early, because `autocommit_block` and
+`transaction_per_migration` commit in between. A session-level lock would be left behind by a
 pooler, which may give each transaction another session. At the end, the command's open transaction
 takes a second lock, so that the next command sees everything that this one has done.
 
-A command also waits on the second connection, in short transactions. A transaction that waits has a
-snapshot, and CREATE INDEX CONCURRENTLY in the running command waits for the end of every such
-transaction: a deadlock.
+A command also waits on the second connection, in short transactions. It polls instead of blocking
+on the lock, because a blocked transaction has a snapshot. CREATE INDEX CONCURRENTLY in the running
+command waits for the end of every such transaction, so the two commands would deadlock.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
 OF_NODE = "peerupgrade_node"  # marks a node's connection, in `Connection.info`
-# Earlier releases lock the same two keys.
-_OF_COMMAND = "hashtext('peerupgrade_next_command')"
-_OF_TRANSACTION = "hashtext('peerupgrade_revisions')"
+# Earlier releases of peerupgrade lock the same two keys, so they must not change.
+_COMMAND_KEY = "hashtext('peerupgrade_next_command')"
+_TRANSACTION_KEY = "hashtext('peerupgrade_revisions')"
 _IS_NEXT = f"""SELECT CASE
-    WHEN NOT pg_try_advisory_xact_lock({_OF_COMMAND}) THEN false
-    WHEN pg_try_advisory_lock({_OF_TRANSACTION}) THEN pg_advisory_unlock({_OF_TRANSACTION})
+    WHEN NOT pg_try_advisory_xact_lock({_COMMAND_KEY}) THEN false
+    WHEN pg_try_advisory_lock({_TRANSACTION_KEY}) THEN pg_advisory_unlock({_TRANSACTION_KEY})
     ELSE false END"""
-_LOCK = f"SELECT pg_advisory_xact_lock({_OF_TRANSACTION})"
+_LOCK = f"SELECT pg_advisory_xact_lock({_TRANSACTION_KEY})"
 _IDLE = "SET LOCAL idle_in_transaction_session_timeout = "
 # For each connection, a reference to the transaction that has the lock of its previous command.
 _HOLDERS: WeakKeyDictionary[Connection, ref[Any]] = WeakKeyDictionary()
@@ -62,7 +62,7 @@ def exclusive(connection: Connection) -> Iterator[None]:
         second = None if has_lock else _wait_until_next(connection, stack)
         connection.execute(text(_LOCK))
         if second is not None:
-            _keep(second)
+            _remove_idle_timeout(second)
         yield
         if connection.in_transaction():
             connection.execute(text(_LOCK))
@@ -85,7 +85,8 @@ def _wait_until_next(connection: Connection, stack: ExitStack) -> Any:
     while True:
         cursor.execute(_IS_NEXT)
         if cursor.fetchall()[0][0]:
-            # If the pooler has no other session for the command itself, this one is given up.
+            # A pooler may have no other session for the command itself. This timeout then ends the
+            # second connection's session, so that the command does not wait for itself.
             cursor.execute(f"{_IDLE}'5s'")
             return second
         second.rollback()
@@ -96,7 +97,8 @@ def _wait_until_next(connection: Connection, stack: ExitStack) -> Any:
         second.rollback()
 
 
-def _keep(second: Any) -> None:
+def _remove_idle_timeout(second: Any) -> None:
+    """Let the second connection hold its lock for as long as the command runs, if it is alive."""
     with suppress(Exception):
         second.cursor().execute(f"{_IDLE}0")
         return

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from peerupgrade.tricks.peeking import is_any_thread_in
 
-_OF_ALEMBIC = re.compile(
+_ALEMBIC_COMMANDS = re.compile(
     "branches|check|current|downgrade|edit|heads|history|init|merge|migrate|revision|show|stamp"
     "|upgrade"
 )
@@ -26,12 +26,13 @@ _FLASK_OPTIONS_WITH_VALUE = ("-A", "--app", "-e", "--env-file")
 
 def is_mere_command() -> bool:
     """Return True in a command that manages the schema, inspects the application, or is a shell."""
-    # The node may have a thread of its own, for whose start `env.py` waits.
+    # All threads are searched, because the node may start in a thread of its own while `env.py`
+    # waits for it.
     is_in_alembic = is_any_thread_in("alembic.command")
-    return hasattr(sys, "ps1") or is_in_alembic or _names_command(*sys.argv or [""])
+    return hasattr(sys, "ps1") or is_in_alembic or _is_tool_command_line(*sys.argv or [""])
 
 
-def _names_command(script: str, *words: str) -> bool:
+def _is_tool_command_line(script: str, *words: str) -> bool:
     path = Path(script)
     program = path.parent.name if path.stem == "__main__" else path.stem
     if program == "alembic" or "--help" in words:
@@ -46,9 +47,9 @@ def _names_command(script: str, *words: str) -> bool:
         ]
         group, command, *_ = *plain, "", ""
         # An application may give the group `db` another name.
-        return group in ("", "db", "routes", "shell") or bool(_OF_ALEMBIC.fullmatch(command))
+        return group in ("", "db", "routes", "shell") or bool(_ALEMBIC_COMMANDS.fullmatch(command))
     # A script such as manage.py may offer the same commands.
     return words[:1] in (("routes",), ("shell",)) or any(
-        group in ("db", "database") and _OF_ALEMBIC.fullmatch(command)
+        group in ("db", "database") and _ALEMBIC_COMMANDS.fullmatch(command)
         for group, command in pairwise(words)
     )

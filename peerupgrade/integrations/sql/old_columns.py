@@ -1,8 +1,10 @@
 """Runs the contraction of `replace_column` and `remove_column`. Everything here blocks its thread.
 
-Every member tries a waiting contraction every few seconds, but comparing a table is expensive. So a
-member notes in the database that it is looking, and then what it has found. Until that note
-expires, all members repeat its finding. A note only delays: whoever drops has looked itself.
+Theory of operation: every member tries a waiting contraction every few seconds, but comparing a
+table is expensive. So a member notes in the database that it has begun an inspection, and later
+what it has found. Until that note expires, the other members report this finding instead of
+comparing again. A note can only delay the drop, and never allow it. The member that drops a column
+has always compared it itself.
 """
 
 from __future__ import annotations
@@ -30,8 +32,8 @@ from peerupgrade.integrations.sql.ledger import Ledger, Note
 from peerupgrade.integrations.sql.sqlstates import LOCKED, sqlstate
 from peerupgrade.integrations.sql.table_locks import oldest_user
 
-_LOOKING_MS = 60_000  # after this, the member may be dead
-_REST_FACTOR = 20  # a finding lasts so much longer than its comparison has taken
+_INSPECTION_MS = 60_000  # after this time, the inspecting member may have died
+_REST_FACTOR = 20  # a finding stays valid for this multiple of its comparison's duration
 _REST_MIN_S, _REST_MAX_S = 5.0, 600.0
 
 
@@ -60,14 +62,15 @@ class OldColumns:
                 )
                 if last.until_ms > self._now_ms:
                     return replace(last, until_ms=0)
-                self._note(connection, last, _LOOKING_MS)
-        return self._finding(partial(self._inspect, pause))
+                self._note(connection, last, _INSPECTION_MS)
+        return self._run_and_note(partial(self._inspect, pause))
 
     def _inspect(self, pause: Pause) -> None:
         for change in self._changes:
             self._transaction(change, partial(dropping.check_dependents, waivers=self._waivers))
         for change in self._changes:
             if change.new:
+                # Without the seal, a write could spoil a row after it has been compared.
                 # mutant: seal
                 self._transaction(change, partial(dropping.seal, waivers=self._waivers))
                 with self._engine.connect() as connection:
@@ -83,8 +86,8 @@ class OldColumns:
             self._comparing_s += time.monotonic() - began_s
 
     def drop(self) -> Wait | None:
-        """Drop the inspected columns, each in its own transaction, so that one table is locked."""
-        return self._finding(self._drop_all)
+        """Drop the inspected columns, each in its own transaction, to lock one table at a time."""
+        return self._run_and_note(self._drop_all)
 
     def _drop_all(self) -> None:
         for change in self._changes:
@@ -118,10 +121,11 @@ class OldColumns:
                     f"long transactions keep using {change.table}{who}. End them, or wait"
                 ) from None
 
-    def _finding(self, look: Callable[[], None]) -> Wait | None:
+    def _run_and_note(self, action: Callable[[], None]) -> Wait | None:
+        """Run an inspection or a drop, and note any reason why the columns must stay."""
         found = None
         try:
-            look()
+            action()
         except dropping.StillNeededError as error:
             found = Wait(str(error), needs_operator=True)
         finally:

@@ -30,7 +30,7 @@ def denial(error: BaseException, url: sa.URL) -> ConfigError | None:
 
 
 def _schema(said: str) -> str:
-    """Return, as SQL, the name with which the message about a schema ends."""
+    """Return the schema's name from PostgreSQL's "permission denied" message, quoted for SQL."""
     name = said.partition(" for schema ")[2] or said.rpartition(" ")[2]
     return name if name == "public" else quoted(name)
 

@@ -1,7 +1,8 @@
-"""Looks at what a hand-written contraction removes, when it is marked and before it runs.
+"""Checks what a hand-written contraction removes, when it is marked as due and before it runs.
 
-Plain Alembic would run the contraction when we only mark it. So it may take along whatever depends
-on its columns and tables at that moment, but nothing that is created while it waits.
+Plain Alembic would run the contraction at the moment when peerupgrade only marks it. So the
+contraction may drop whatever depends on its columns and tables at that moment. It must not drop
+anything that was created while it waited.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def _removals(connection: sa.Connection, script: Script) -> Iterator[_Removal]:
 
 
 def mark(connection: sa.Connection, script: Script) -> None:
-    """Note what a contraction may take along, and warn of what its wait can break."""
+    """Note the present dependents of what a contraction removes, and warn of risks in its wait."""
     ask, removals = asking(connection), list(_removals(connection, script))
     for name, table, column, _ in removals:
         dependents = catalog.dependents(ask, table, column)
@@ -86,9 +87,10 @@ def obstacle(connection: sa.Connection, script: Script, known: Ledger) -> str:
         if noted is None or name in own.renamed:  # `--sql` and earlier releases note nothing
             continue
         for one in catalog.dependents(asking(connection), table, column):
+            # An object is harmed if it also covers other columns, or if only CASCADE would drop it.
             is_harmed = (column and one.is_composite) or not one.goes_along  # mutant: new view
-            is_meant = one.name in waivers.ignored_dependents or one.name.lower() in dropped
-            if is_harmed and not is_meant and f"\n{one}\n" not in f"\n{noted}\n":
+            is_accepted = one.name in waivers.ignored_dependents or one.name.lower() in dropped
+            if is_harmed and not is_accepted and f"\n{one}\n" not in f"\n{noted}\n":
                 return (
                     f"{name} is used by {one}, which was created after the revision. Change or"
                     f" drop that; or, if it does not matter, write"

@@ -1,7 +1,8 @@
-"""Turns Alembic's steps into ones that postpone contractions, and keep the ledger.
+"""Wraps Alembic's migration steps, so that they postpone contractions and update the ledger.
 
 A postponed contraction counts as applied in `alembic_version`, so any revision can follow it. Later
-revisions overtake it, unless they change the same table or column.
+revisions "overtake" it, which means that they run before it does. A revision is refused instead if
+it changes the same table or column.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("alembic.runtime.migration")  # shown by Alembic's own configuration
 
+# The notes that matter only while a contraction is due.
 OF_CONTRACTION = (
     Note.REMOVES,
     Note.DEPENDENTS,
@@ -87,6 +89,8 @@ class Steps:
     ) -> None:
         """Adapt the steps of an upgrade. `enter` is called with the revision before each."""
         if not self._is_new:
+            # If the drop of a copied column waits, the old release's writes after the copy are
+            # lost.
             copies.check(self._scripts, [step.revision for step in steps])  # mutant: SQL copy
         for step in steps:
             if label(step.revision)[1] or not self._is_new:
@@ -101,15 +105,16 @@ class Steps:
         /,
         **options: Any,
     ) -> None:
-        self._separate(script)
+        self._separate_transaction(script)
         enter(script.revision)
         context, revision, (release, phase) = self._context, script.revision, label(script)
         own = footprint_of(script)
         ledger.create(context, self._connection)
+        # Running the contraction now would break the programs that still have the old release.
         if phase == CONTRACT and not self._is_new:  # mutant: postpone
             message = "Revision %s is left to the cluster: it runs once all nodes act at %s"
             log.info(message, revision, release)
-            self._warn_of_required(script, own)
+            self._warn_of_not_null(script, own)
             if self._connection is not None:
                 removals.mark(self._connection, script)
             phase = DUE
@@ -122,6 +127,8 @@ class Steps:
             ledger.set_phase(context, revision, phase)
         if phase == EXPAND and _may_have_backfills(script):
             self._note_expansion(script)
+        # With this note, an older release can trace the revision back to one that it knows. A
+        # revision without a label gets none if it removes something.
         if phase or not own.lost:
             parents = (*to_tuple(script.down_revision, ()), *to_tuple(script.dependencies, ()))
             ledger.write(context, Note.PARENTS, revision, "\n".join(parents))
@@ -143,11 +150,11 @@ class Steps:
             for one in self._scripts.walk_revisions()
         )
 
-    def _separate(self, script: Script) -> None:
+    def _separate_transaction(self, script: Script) -> None:
         """Give a revision that changes columns a transaction of its own, if that is allowed.
 
-        Otherwise it would wait with the locks of earlier revisions, and keep its own during
-        later ones.
+        Otherwise it would wait for its locks while it holds those of earlier revisions, and would
+        keep its own locks while later revisions run.
         """
         had_locks, self._has_locks = self._has_locks, footprint_of(script).uses_helpers
         is_shared = self._context.impl.transactional_ddl and not self._context.opts.get(
@@ -190,6 +197,7 @@ class Steps:
         ancestors = self._scripts.iterate_revisions(script.revision, "base", inclusive=True)
         due = [earlier for earlier in ancestors if known.is_due(earlier.revision)]
         for earlier in due:
+            # The postponed contraction could remove or undo what this revision changes.
             if reason := dependency(script, own, earlier, known):  # mutant: reused name
                 raise CommandError(
                     f"Revision {script.revision} cannot run before the cluster has finished"
@@ -197,6 +205,7 @@ class Steps:
                 )
         unfilled = work.unfilled(known, (earlier.revision for earlier in due))
         needed = [one for one in unfilled if own.mentions(one[1].new_name) or not own.is_complete]
+        # The revision may read new columns, which would otherwise still be empty.
         filling.fill_all(self._context, needed)  # mutant: fill first
         try:
             yield
@@ -208,7 +217,7 @@ class Steps:
                 )
             raise
 
-    def _warn_of_required(self, script: Script, own: Footprint) -> None:
+    def _warn_of_not_null(self, script: Script, own: Footprint) -> None:
         """Warn of a NOT NULL column that a contraction drops without any expansion before it."""
         release = label(script)[0]
         if self._connection is None or (release, EXPAND) in map(
@@ -268,7 +277,7 @@ class Steps:
 
     def _downgrade(self, script: Script, downgrade: Callable[..., None], /, **options: Any) -> None:
         context, revision, (release, phase) = self._context, script.revision, label(script)
-        self._separate(script)
+        self._separate_transaction(script)
         known, connection = self._ledger(), self._connection
         ledger.create(context, connection)
         has_changes = any(
@@ -297,6 +306,7 @@ class Steps:
         known = self._ledger()
         if known.get(Note.DOWNGRADED, revision) is None:
             reverting.report_lockout(connection, revision)
+            # The new columns are about to be dropped, so this is the last chance to warn of losses.
             reverting.report_losses(self._context, connection, revision)  # mutant: downgrade loss
             include_ddl(connection)
             briefly(connection, begin)
@@ -305,7 +315,7 @@ class Steps:
         self._reverted += changes_of(known, revision)
 
     def validate(self) -> None:
-        """Validate the foreign keys that have returned, at the end of a downgrade."""
+        """At the end of a downgrade, validate the foreign keys that it has restored."""
         for change in self._reverted:
             assert self._connection is not None
             reverting.validate_foreign_keys(

@@ -1,17 +1,18 @@
 """Takes locks on PostgreSQL's tables without making the application wait for long.
 
 Theory of operation: the application waits for a lock that we hold, and also queues behind one that
-we have only requested. So all lock waits of an attempt share one short limit. When it is over, the
-attempt is rolled back as a whole, which frees every lock, and repeated after a pause. The limit is
-below PostgreSQL's `deadlock_timeout`, so a deadlock ends our attempt, and not a request.
+we have only requested. So all lock waits of an attempt share one short limit. When that time is up,
+the attempt is rolled back as a whole, which frees every lock, and repeated after a pause. The limit
+is below PostgreSQL's `deadlock_timeout`, so a deadlock ends our attempt, and not a request.
 
 Merely repeating would fail forever in two situations:
 
 - Autovacuum gives way only to a statement that has waited for `deadlock_timeout`. So a repetition
   first waits that long for SHARE UPDATE EXCLUSIVE, which holds up no reader and no writer.
-- Requests that use two tables in the opposite order hold the second one while they wait for the
-  first. So a repetition locks all tables at its start, beginning with the one that it has missed.
-  Requests may also use both orders, so it first watches for a moment in which all tables are free.
+- Requests that use two tables in the opposite order from ours hold our second table while they wait
+  for our first. So a repetition locks all tables at its start, beginning with the table whose lock
+  it failed to get. Requests may also use both orders, so it first watches for a moment in which all
+  tables are free.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ from peerupgrade.integrations.sql.transactions import is_autocommit, set_setting
 _T = TypeVar("_T")
 
 EVERYTHING, WRITES, _VACUUM = "ACCESS EXCLUSIVE", "SHARE ROW EXCLUSIVE", "SHARE UPDATE EXCLUSIVE"
-_LIMITS_S = (0.3, 0.3, 0.8)  # in turns; the last one outlasts slow requests
+# Attempts use these limits in rotation. The longest one is for tables with slow requests.
+_LIMITS_S = (0.3, 0.3, 0.8)
 _LIMIT_MIN_S, _PAUSE_S, _HOLD_S = 0.02, 0.7, 1.0
 _TABLE = re.compile(r'\s*(?:LOCK|ALTER) TABLE (?!IF |ONLY )((?:"[^"]+"|[\w.])+)', re.IGNORECASE)
 _MAY_LOCK = "SELECT has_table_privilege(to_regclass(:table), 'UPDATE')"
@@ -64,6 +66,8 @@ _WAITERS = """
 
 @dataclass(slots=True)
 class _Attempt:
+    """One try at some work, with the table locks that it holds and their shared time limit."""
+
     connection: sa.Connection
     transaction: object
     limit_s: float
@@ -75,6 +79,7 @@ class _Attempt:
         return self.connection.execute(sa.text(sql.replace(":", "\\:")))
 
     def limit(self) -> None:
+        """Set `lock_timeout` to the time that is left of this attempt's limit."""
         self.began_s = self.began_s or time.monotonic()
         left_s = max(self.began_s + self.limit_s - time.monotonic(), _LIMIT_MIN_S)
         self.run(f"SET LOCAL lock_timeout = {round(left_s * 1000)}")
@@ -85,23 +90,29 @@ class _Attempt:
             self.run(f"LOCK TABLE {table} IN {mode} MODE")
             self.held.add((table, mode))
 
-    def lock_known_tables(self, *, is_quick: bool) -> None:
+    def lock_known_tables(self, *, is_work_quick: bool) -> None:
+        """Lock the tables that earlier attempts have needed; see the module's header."""
         for table in self.tables:
             self.run(f"SET LOCAL lock_timeout = {self.run(_DEADLOCK_MS).scalar() + 1000}")
             self.lock(table, _VACUUM)
         tables = {
             table: mode for table, mode in self.tables.items() if (table, _VACUUM) in self.held
         }
-        # If slow statements precede the change, the tables must stay free during those.
-        if not is_quick or len(tables) < 2:
+        # If the work has slow statements before its change, locking the tables now would block the
+        # application during those statements.
+        if not is_work_quick or len(tables) < 2:
             return
         self.run(_WHEN_FREE.format(", ".join(tables)))
         for table, mode in tables.items():
             self.limit()
             self.lock(table, mode)
 
-    def give_up(self, rollback: str) -> bool:
-        """Roll back. Return False if a part was committed, or the caller itself holds a table."""
+    def roll_back(self, rollback: str) -> bool:
+        """Roll the attempt back, and return whether it may be repeated.
+
+        It may not if a part of it was committed, or if the caller's transaction still holds the
+        lock of a table.
+        """
         with suppress(SQLAlchemyError):
             if _running(self.connection) is self:
                 self.run(rollback)
@@ -113,13 +124,16 @@ _ATTEMPTS: WeakKeyDictionary[sa.Connection, _Attempt] = WeakKeyDictionary()
 
 
 def _running(connection: sa.Connection) -> _Attempt | None:
-    """Return the attempt in progress. One that has committed a part can no longer be repeated."""
+    """Return the attempt in progress; None if there is none, or if it has committed a part."""
     attempt = _ATTEMPTS.get(connection)
     return attempt if attempt and attempt.transaction is connection.get_transaction() else None
 
 
 def briefly(connection: sa.Connection, work: Callable[[], _T]) -> _T:
-    """Do some work with short lock waits. Within other such work, all of that is repeated."""
+    """Do some work with short lock waits, and repeat it if it does not get a lock in time.
+
+    If the call is nested in another attempt, that outer attempt is repeated as a whole.
+    """
     if connection.dialect.name != "postgresql":
         return work()
     if attempt := _running(connection):
@@ -141,7 +155,7 @@ def repeating(
     if connection.dialect.name != "postgresql":
         enter()
         return work()
-    commits, tables, is_quick = is_autocommit(connection), dict[str, str](), True
+    commits, tables, is_work_quick = is_autocommit(connection), dict[str, str](), True
     usual = connection.exec_driver_sql("SHOW lock_timeout").scalar_one()
     for number in count():
         limit_s, working_s = _LIMITS_S[number % len(_LIMITS_S)], None
@@ -151,12 +165,12 @@ def repeating(
         _ATTEMPTS[connection] = attempt
         try:
             enter()
-            attempt.lock_known_tables(is_quick=is_quick)
+            attempt.lock_known_tables(is_work_quick=is_work_quick)
             working_s = time.monotonic()
             result = work()
             break
         except BaseException as error:
-            may_repeat = attempt.give_up("ROLLBACK" if commits else "ROLLBACK TO attempt")
+            may_repeat = attempt.roll_back("ROLLBACK" if commits else "ROLLBACK TO attempt")
             is_ours = attempt.began_s is not None or bool(tables)
             if not (isinstance(error, DBAPIError) and sqlstate(error) in LOCKED and is_ours):
                 raise
@@ -167,7 +181,9 @@ def repeating(
                 split = ", or give each table its own revision" * (len(tables) > 1)
                 error.add_note(f"Other transactions keep using {what}. End long ones{split}.")
                 raise
-            is_quick = time.monotonic() < working_s + limit_s + _HOLD_S if working_s else is_quick
+            is_work_quick = (
+                time.monotonic() < working_s + limit_s + _HOLD_S if working_s else is_work_quick
+            )
         finally:
             _ATTEMPTS.pop(connection, None)
         if number % 10 == 0:
@@ -196,7 +212,7 @@ def lock(connection: sa.Connection, table: str, mode: str = EVERYTHING) -> None:
 
 
 def is_in_the_way(connection: sa.Connection) -> bool:
-    """Return True if the running attempt has had its time, and another connection waits for it."""
+    """Return True if the attempt has held its locks for too long, and blocks another connection."""
     attempt = _running(connection)
     if attempt is None or attempt.began_s is None:
         return False

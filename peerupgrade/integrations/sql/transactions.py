@@ -1,4 +1,4 @@
-"""Controls Alembic's transaction, so that long work holds no lock and a refusal is complete."""
+"""Controls Alembic's transaction: long work must hold no lock, and a refusal must undo all."""
 
 from __future__ import annotations
 
@@ -27,8 +27,9 @@ def is_autocommit(connection: sa.Connection) -> bool:
 def include_ddl(connection: sa.Connection) -> None:
     """Let a rollback also undo the next changes of tables on SQLite.
 
-    Its driver begins a transaction only when rows are written. If foreign keys are enforced, that
-    must stay so: a revision may turn them off to copy a table, which a transaction would prevent.
+    SQLite's driver begins a transaction only when rows are written, so this runs a DELETE that
+    matches nothing. It does not do so if foreign keys are enforced. A revision may need to turn
+    them off to copy a table, which is impossible within a transaction.
     """
     if connection.dialect.name == "sqlite" and not connection.scalar(
         sa.text("PRAGMA foreign_keys")

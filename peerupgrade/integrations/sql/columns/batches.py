@@ -56,9 +56,10 @@ class Batch:
 def walk(
     sql: Statements, doing: str, handle: Callable[[Batch], _T], pause: Pause, size_max: int
 ) -> Iterator[_T]:
-    """Yield the result for each batch, which is followed by a pause of twice its duration.
+    """Call `handle` for each batch of the table, and yield its results.
 
-    If `handle` raises `TimeoutError`, it gets a smaller batch.
+    If each batch is committed, it is followed by a pause of twice its duration. If `handle` raises
+    `TimeoutError`, it is called again with a smaller batch. `doing` is the verb for the log.
     """
     after: Key = ()
     size, rows, reported_s = size_max, 0, time.monotonic()
@@ -91,7 +92,10 @@ def walk(
 
 @contextmanager
 def cancellable_pause() -> Iterator[Pause]:
-    """Yield a pause for a thread, which ends that thread once nobody waits for it any longer."""
+    """Yield a sleep function for a worker thread, which raises once the block has been left.
+
+    A thread cannot be cancelled, so this is how its work ends when the caller no longer waits.
+    """
     is_cancelled = False
 
     def pause(seconds: float) -> None:

@@ -36,7 +36,8 @@ class Column(msgspec.Struct, frozen=True):
     indexes: tuple[Index, ...] = ()
     key: tuple[str, ...] = ()  # the columns that identify a row of its table
     schema: str | None = None  # where the table was found; later steps have another search path
-    foreign_keys: tuple[ForeignKey, ...] = ()  # those that would hinder a release without it
+    # The foreign keys that would get in the way of a release which does not know the column.
+    foreign_keys: tuple[ForeignKey, ...] = ()
 
 
 class ColumnChange(msgspec.Struct, frozen=True):

@@ -1,10 +1,11 @@
 """Finds the rows whose value would be lost with the old column.
 
-A value is kept if `down` computes it from the new column. That is true of every write of the new
-release, and of every other value that `up` converts without a loss. Where the author has declared a
-loss, or the old column is NULL, it is enough that the new column has what `up` computes. So a write
-that has bypassed the triggers is noticed even then. If `up` reads further columns, which may have
-changed since, both must be true.
+Theory of operation: a value is kept if `down` restores it from the new column. That is true of
+every write of the new release, and of every other value that `up` converts without a loss. Where
+the author has declared a loss, or the old column is NULL, it is enough that the new column has what
+`up` computes. So a write that has bypassed the triggers is noticed even then. If `up` reads further
+columns, which may have changed since, then `down` must restore the old value and `up` must give the
+new one.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from peerupgrade.integrations.sql.sqlstates import first_line, is_about_value
 
 _NO_COLUMN = re.compile(r"(?i)'[^']*'|(::|\bAS\s+)\w+|\w+[(.]")  # text, types, functions, tables
 _KEYS_SHOWN = 3
-_READS_PER_WRITE = 10  # reading a row is so much cheaper than filling it
+_READS_PER_WRITE = 10  # reading a row is about this many times cheaper than filling it
 
 
 def other_inputs(sql: Statements) -> list[str]:
@@ -36,11 +37,14 @@ def other_inputs(sql: Statements) -> list[str]:
 def is_kept(sql: Statements, *, is_lossy: bool) -> str:
     """Return the condition that a row loses nothing with its old column."""
     change, down = sql.change, sql.change.down
-    if has_word(down, change.old) and not is_lossy:  # it must not copy the answer; mutant: blank
+    # If `down` could read the old column, it would trivially restore every value. So it is
+    # evaluated with NULL in place of that column.
+    if has_word(down, change.old) and not is_lossy:  # mutant: blank
         blank = f"SELECT {sql.as_stored('NULL', change.before.type)} AS {sql.old}"
         down = f"SELECT ({down}) FROM ({blank}) AS blank"
     is_restored = sql.is_same(sql.old, sql.as_stored(down, change.before.type))
     is_converted = sql.is_same(sql.new, sql.as_stored(change.up, change.type))
+    # Another input of `up` may have changed since, which leaves the new column outdated.
     if not is_lossy and other_inputs(sql):  # mutant: other inputs
         is_restored = f"{is_restored} AND {is_converted}"
     may_differ = "1 = 1" if is_lossy else sql.is_null(sql.old)
@@ -78,7 +82,12 @@ class UnconvertibleError(Exception):
 
 
 def matching(condition: str, batch: Batch) -> list[Key]:
-    """Return the keys of the rows that meet a condition, or name a row for which it fails."""
+    """Return the keys of the rows in a batch that meet a condition.
+
+    Raises:
+        UnconvertibleError: The condition fails with an error for some row, which is found by
+            halving the batch.
+    """
     try:
         return list(batch.sql.read(lambda: batch.keys_where(condition)))
     except DBAPIError as error:

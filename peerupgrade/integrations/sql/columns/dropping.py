@@ -1,9 +1,9 @@
 """Drops an old column, but only after looking at all its values and at the catalog.
 
-The rows are compared without a lock, which may take minutes. So that a write cannot spoil a row
-that has been compared, the column is sealed first: its trigger refuses a value that would be lost.
-That harms no release, because the one that writes the old column is gone by then. The catalog is
-inspected once more under the lock of the drop.
+Theory of operation: the rows are compared without a lock, which may take minutes. So that a write
+cannot spoil a row that has been compared, the column is sealed first: its trigger refuses a value
+that would be lost. That harms nobody, because the release that writes the old column is gone by
+then. The catalog is inspected once more under the lock of the drop.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ def check_dependents(sql: Statements, waivers: Waivers) -> None:
     """Raise `StillNeededError` if something in the catalog needs the old column."""
     ignored = waivers.ignored_dependents | _emptied_indexes(sql)
     found = [one for one in sql.catalog.dependents() if one.name not in ignored]
+    # The drop would take an index or a constraint with it, or break a view or a function.
     if found:  # mutant: dependents
         users = " and ".join(map(str, found[:_DEPENDENTS_SHOWN]))
         raise StillNeededError(
@@ -59,7 +60,7 @@ def _emptied_indexes(sql: Statements) -> set[str]:
 
 
 def report_dependents(sql: Statements, waivers: Waivers) -> None:
-    """Warn of what will keep the old column, long before its drop."""
+    """Warn of the objects that will block the drop of the old column, long before it is due."""
     try:
         check_dependents(sql, waivers)
     except StillNeededError as error:
@@ -67,7 +68,7 @@ def report_dependents(sql: Statements, waivers: Waivers) -> None:
 
 
 def seal(sql: Statements, waivers: Waivers) -> bool:
-    """Keep further values from being lost. Return False if the database cannot do that."""
+    """Make the trigger refuse values that would be lost; False if the database cannot do that."""
     return sql.seal(comparison.is_kept(sql, is_lossy=waivers.is_lossy(sql.change)))
 
 
@@ -81,7 +82,9 @@ def check_values(sql: Statements, waivers: Waivers, pause: Pause) -> None:
 def drop_checked(sql: Statements, revision: str, waivers: Waivers) -> None:
     """Drop a column whose values were compared. After `StillNeededError`, the caller rolls back."""
     sql.lock()
+    # Something may have begun to depend on the column while its rows were compared.
     check_dependents(sql, waivers)  # mutant: late dependent
+    # SQLite has no seal, so a write since the comparison is found only by comparing again.
     if sql.change.new and not seal(sql, waivers):  # mutant: compare again
         check_values(sql, waivers, lambda _: None)
     before = sql.catalog.try_writes(sql.change.old)
@@ -100,6 +103,9 @@ def drop(sql: Statements, revision: str) -> None:
 
 
 def broken_write(before: Mapping[str, str], after: Mapping[str, str]) -> str:
-    """Describe a write that has worked, but now fails; see `Catalog.try_writes`."""
+    """Describe a kind of write that worked `before`, and fails `after`; "" if there is none.
+
+    Both arguments are results of `Catalog.try_writes`.
+    """
     broken = (kind for kind, error in after.items() if error and before.get(kind) == "")
     return next((f"{kind} would fail on its table ({after[kind]})" for kind in broken), "")

@@ -39,8 +39,9 @@ class Running:
     """The revision that is running.
 
     Attributes:
-        at_once: Whether the database is new. No release uses it then, so nothing waits, and a
-            history that has once run is not refused for the sake of two releases.
+        at_once: Whether the database is new. No release uses it then, so the old column is dropped
+            at once. The checks for two releases side by side are skipped, so that they cannot
+            refuse a history that has run before.
         reverts: Whether its `downgrade` runs.
     """
 
@@ -52,7 +53,10 @@ class Running:
     _begun: list[tuple[Statements, Mapping[str, str]]] = field(default_factory=list)
 
     def watch(self, connection: sa.Connection) -> None:
-        """Remember the columns that earlier revisions are still replacing."""
+        """Remember NOT NULL and the defaults of the columns that are still being replaced.
+
+        `check` refuses the revision if it changes them.
+        """
         known = Ledger.read(connection)
         for revision, change in work.in_progress(known):
             if change.new and known.is_due(revision):
@@ -64,6 +68,7 @@ class Running:
         change, waivers = sql.change, Waivers.of(self.script)
         is_shared = bool(change.new) and not self.at_once
         if is_shared:
+            # The triggers rely on the type, the default and NOT NULL of both columns.
             if change.new_name in footprint_of(self.script).altered:  # mutant: altered column
                 raise _altered(change)
             sql.catalog.check_shared_use(waivers.ignored_dependents)
@@ -96,6 +101,7 @@ class Running:
     def check(self) -> None:
         """Refuse the revision, at its end, if a release could not write or would be misread."""
         for sql, rules in self._rules:
+            # The source does not show every change, so the catalog is compared as well.
             if _rules(sql) != rules:  # mutant: altered rules
                 raise _altered(sql.change)
         for sql, writes in self._begun:
@@ -120,7 +126,8 @@ def _check_removal(sql: Statements, waivers: Waivers) -> None:
     """Refuse a removal if the new release could not write while the column waits."""
     change, omitted = sql.change, dropping.removed_columns(sql)
     for rule in sql.catalog.restrictions(omitted):
-        # No author can rule out that the rows which share a default collide.
+        # An index cannot be waived if the column has a default, because all rows of the new release
+        # then have the same value, and may collide.
         may_be_ignored = rule.kind == "check" or not (change.default or change.before.default)
         if not (may_be_ignored and rule.name in waivers.ignored_dependents):
             raise change.refusal(
@@ -136,7 +143,7 @@ def _check_removal(sql: Statements, waivers: Waivers) -> None:
 
 
 def _warn(sql: Statements) -> None:
-    """Say in which ways the previous release is not served as before."""
+    """Warn of the side effects that a change has while both releases run."""
     change = sql.change
     replicas.warn(sql.connection, sql.table, change.old_name, change.new)
     if change.converts and (inputs := comparison.other_inputs(sql)):
@@ -168,7 +175,7 @@ def _altered(change: ColumnChange) -> ConfigError:
 
 
 def _convert_sample(sql: Statements) -> None:
-    """Let a conversion that fails for common values do so before anything is committed."""
+    """Try the conversion on the first and last rows, so that it fails before the commit."""
     change = sql.change
     up, down = sql.as_stored(change.up, change.type), sql.as_stored(change.down, change.before.type)
     for direction in ("ASC", "DESC") if change.converts else ():
@@ -185,6 +192,7 @@ def _convert_sample(sql: Statements) -> None:
             raise change.refusal(
                 reason, "correct such values, or let `up` and `down` handle them"
             ) from None
+        # The new column inherits NOT NULL, so the fill would fail after the revision is committed.
         if empty and change.before.is_required:  # mutant: null sample
             raise change.refusal(
                 "it is NOT NULL, but `up` gives NULL for some rows",
@@ -194,7 +202,7 @@ def _convert_sample(sql: Statements) -> None:
 
 
 def _check_expressions(sql: Statements) -> None:
-    """Let a mistake in the SQL show now, and not in a request or in the contraction."""
+    """Compile `up`, `down` and the default, so that a mistake shows now and not in a request."""
     change = sql.change
     for column, value in ((sql.new, change.up), (sql.old, change.down), (sql.new, change.default)):
         if value:

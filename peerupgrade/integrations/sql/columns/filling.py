@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("alembic.runtime.migration")
 
-_PASSES = 3  # a row whose key is changed meanwhile may be passed over
+_PASSES = 3  # a pass may miss a row whose key is changed meanwhile
 _REMEDY = "correct that and try again; to edit the revision, first run `alembic downgrade`"
 
 
@@ -33,7 +33,7 @@ def fill_all(
     changes: Sequence[tuple[str, ColumnChange]],
     pause: Pause = time.sleep,
 ) -> None:
-    """Fill and finish new columns. If it may, this first commits the revisions that added them."""
+    """Fill and finish new columns, after committing their revisions if that is allowed."""
     if not changes:
         return
     connection, scripts = context.connection, context.script
@@ -68,7 +68,7 @@ def fill(sql: Statements, pause: Pause = time.sleep) -> None:
         except DBAPIError as error:
             if not is_about_value(error):
                 raise
-            raise change.refusal(_culprit(batch, error), _REMEDY) from None
+            raise change.refusal(_describe_failure(batch, error), _REMEDY) from None
 
     log.info("Filling %s", change.new_name)
     for _ in range(_PASSES):
@@ -77,15 +77,17 @@ def fill(sql: Statements, pause: Pause = time.sleep) -> None:
         if (key := _any_key(sql, is_unfilled)) is None:
             break
     else:
+        # Some row is still empty after all passes. The column must not count as filled.
         # mutant: missed row
         raise change.refusal(f"{change.new} stays empty for the key {key}", _REMEDY)
+    # The sample in the expansion covers only some rows, so a rare NULL shows only now.
     # mutant: null fill
     if change.before.is_required and (key := _any_key(sql, is_empty)) is not None:
         raise change.refusal(f"it is NOT NULL, but `up` gives NULL for the key {key}", _REMEDY)
     sql.finish()
 
 
-def _culprit(batch: Batch, error: DBAPIError) -> str:
+def _describe_failure(batch: Batch, error: DBAPIError) -> str:
     """Describe the failure of a batch, with the key of its row if a query can find that."""
     sql = batch.sql
     try:
@@ -103,7 +105,7 @@ def _any_key(sql: Statements, condition: str) -> str | None:
 
 
 def report_losses(sql: Statements, waivers: Waivers, pause: Pause) -> None:
-    """Warn of the values that will keep the old column, while a rollback is still cheap."""
+    """Warn of values that will block the drop of the old column, while a rollback is cheap."""
     if not sql.change.converts or waivers.is_lossy(sql.change):
         return
     if lost := comparison.losses(sql, pause, is_lossy=False):

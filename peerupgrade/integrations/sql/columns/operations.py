@@ -59,19 +59,23 @@ def replace_column(  # noqa: PLR0913
             "the new column has the same name, but both must exist side by side",
             "give it another name; the attribute of a model can keep the old one",
         )
+    # The missing direction would be a plain copy, which puts unconverted values into a column.
     if bool(up) != bool(down):  # mutant: one way
         raise change.refusal("only one of `up` and `down` is given", "give both, or neither")
+    # The statement would read an empty column. In a new database, the fill happens at once.
     # mutant: unfilled
     if new.lower() in footprint_of(expansion.script).sql_words and not expansion.at_once:
         reason = f"a statement of the same revision uses {new}, which is filled only afterwards"
         raise change.refusal(reason, "move the statement to the next revision")
     catalog = work.statements(connection, change).catalog
     before = catalog.describe()
+    # The values that such a column already has would be taken for converted ones.
     if catalog.rules(new) is not None:  # mutant: existing column
         raise change.refusal(
             f"its table already has a column {new}",
             "let replace_column add it, or choose another name",
         )
+    # The fill and the comparison go through the table in the order of its key.
     if not before.key:  # mutant: keyless
         raise change.refusal("its table has no primary key", "add one first")
     new_type = before.type
@@ -133,15 +137,18 @@ def _new_default(
     change: ColumnChange, before: Column, given: str | None, *, converts: bool
 ) -> str | None:
     if before.default is None:
+        # Only an old default is carried over, so the given one would be ignored without a word.
         if given is not None:  # mutant: new default
             raise change.refusal("it has no default to convert", "give the old column one first")
         return None
+    # The trigger takes a NULL for an omitted column, so the default would replace a real NULL.
     if not before.is_required:  # mutant: null or default
         raise change.refusal(
             "it has a default and allows NULL, so a trigger cannot tell which release inserts",
             "make it NOT NULL if no running release writes NULL, or drop the default once the"
             " running release has it in its model",
         )
+    # The old default is in the old unit or type, so it cannot simply be carried over.
     if given is None and converts:  # mutant: old default
         raise change.refusal(f"it has the default {before.default}", "give the new `default`")
     return before.default if given is None else given
@@ -156,6 +163,7 @@ def _check_others(known: Ledger, change: ColumnChange) -> None:
     """Refuse a change that shares a column or an index with one that is still in progress."""
     for revision, other in work.in_progress(known):
         is_same_table = other.old_name.table == change.old_name.table
+        # The triggers of both changes would work on the same column, or copy the same index.
         # mutant: shared column
         if is_same_table and (_uses(change, other) or _uses(other, change)):
             raise change.refusal(
@@ -167,6 +175,7 @@ def _check_others(known: Ledger, change: ColumnChange) -> None:
 
 
 def _uses(change: ColumnChange, other: ColumnChange) -> bool:
+    """Return True if a change reads, replaces or indexes one of the columns of another change."""
     indexed = [column for index in change.new_indexes for column in index.columns]
     words = re.findall(r"\w+", f"{change.up} {change.down}")
     return not {other.old, other.new}.isdisjoint([change.old, *indexed, *words])

@@ -34,7 +34,7 @@ _T = TypeVar("_T")
 
 _NAME_BYTES_MAX = 63
 _STATEMENT_TIMEOUT = "900ms"  # for a statement that the application may have to wait for
-# What an update of the column would set off. In `tgtype`, 16 stands for UPDATE.
+# The triggers and rules that an update of the column would fire. In `tgtype`, 16 means UPDATE.
 _ON_UPDATE = """
     SELECT 'TRIGGER ' || quote_ident(tgname) AS name, tgenabled::text AS mode
     FROM pg_trigger JOIN pg_attribute ON attrelid = tgrelid AND attname = :column
@@ -83,7 +83,7 @@ class PostgreSQL(Statements):
         set_settings(self.connection, usual)
 
     def is_null(self, value: str) -> str:
-        """Return the condition that a value is missing. IS NULL would look at its fields."""
+        """Return the condition that a value is NULL. IS NULL would test a composite's fields."""
         return f"(({value}) IS NOT DISTINCT FROM NULL)"
 
     def as_stored(self, value: str, type_: str) -> str:
@@ -98,7 +98,7 @@ class PostgreSQL(Statements):
         return table_locks.briefly(self.connection, work)
 
     def lock(self) -> None:
-        """Lock the table, and those that lose a foreign key's triggers with the old column."""
+        """Lock the table, and the parents of its foreign keys, which the drop changes as well."""
         for table in (self.table, *(key.parent for key in self.change.before.foreign_keys)):
             table_locks.lock(self.connection, table)
 
@@ -119,7 +119,8 @@ class PostgreSQL(Statements):
             if len(index.name.encode()) > _NAME_BYTES_MAX or self._exists(index.name):
                 reason = f"the name {index.name} for a copy of its index is taken or too long"
                 raise change.refusal(reason, "rename the index first")
-        # The trigger knows an insert of the old release by the missing value.
+        # The trigger recognises an insert of the old release by the NULL in the new column. So the
+        # default of a domain must not fill that column.
         empty = "DEFAULT NULL" if self.catalog.has_default(change.type) else ""
         self.lock()
         try:
@@ -145,9 +146,10 @@ class PostgreSQL(Statements):
         for key in change.before.foreign_keys:
             self._alter(f"DROP CONSTRAINT {quoted(key.name)}")
             if not (has_value or key.is_composite or self.catalog.ask(_IS_PARTITIONED)):
-                self._add(key, _ON_DELETE.sub(r" ON DELETE SET NULL\g<rest>", key.definition, 1))
+                sets_null = _ON_DELETE.sub(r" ON DELETE SET NULL\g<rest>", key.definition, 1)
+                self._add_foreign_key(key, sets_null)
 
-    def _add(self, key: ForeignKey, definition: str) -> None:
+    def _add_foreign_key(self, key: ForeignKey, definition: str) -> None:
         # Checking the rows would keep both tables locked, but partitioned ones insist on it.
         unchecked = "" if self.catalog.ask(_IS_PARTITIONED) else "NOT VALID"
         self._alter(f"ADD CONSTRAINT {quoted(key.name)} {definition} {unchecked}")
@@ -157,7 +159,7 @@ class PostgreSQL(Statements):
         limit = {"statement_timeout": _STATEMENT_TIMEOUT} if is_limited and self.commits else {}
 
         def quietly() -> int:
-            with self._without_own_triggers(), self._set(**self._sync.settings, **limit):
+            with self._without_application_triggers(), self._set(**self._sync.settings, **limit):
                 self.run(f"SET LOCAL {FILLS} = '{self.trigger}'")
                 rows = update()
                 self.run(f"SET LOCAL {FILLS} = ''")
@@ -171,8 +173,8 @@ class PostgreSQL(Statements):
             raise
 
     @contextmanager
-    def _without_own_triggers(self) -> Iterator[None]:
-        """Turn the table's triggers off for this transaction. No other one ever sees them so."""
+    def _without_application_triggers(self) -> Iterator[None]:
+        """Turn the application's triggers off in this transaction, unseen by all others."""
         found = self.catalog.ask(_ON_UPDATE, self.change.new)
         if not found:
             yield
@@ -191,6 +193,11 @@ class PostgreSQL(Statements):
 
     @cached_property
     def _may_act_as_replica(self) -> bool:
+        """Whether `session_replication_role` may be used to turn the triggers off.
+
+        That needs a privilege. It also turns off foreign keys and deferrable constraints, so the
+        new column must have none.
+        """
         try:
             with self.catalog.rolled_back():
                 self.run("SET LOCAL session_replication_role = replica")
@@ -208,7 +215,7 @@ class PostgreSQL(Statements):
                 self._drop_index(index)
                 log.info("Building the index %s", index.name)
                 self.run(
-                    f"CREATE {unique} INDEX {self._how} {name} ON {self.table}"
+                    f"CREATE {unique} INDEX {self._concurrently} {name} ON {self.table}"
                     f" ({listed(index.columns)})"
                 )
             if index.is_constraint:
@@ -232,13 +239,13 @@ class PostgreSQL(Statements):
             ) from None
 
     @property
-    def _how(self) -> str:
+    def _concurrently(self) -> str:
         return "CONCURRENTLY" if self.commits and not self.catalog.ask(_IS_PARTITIONED) else ""
 
     def _drop_index(self, index: Index) -> None:
         if self._exists(index.name):
             self._alter(f"DROP CONSTRAINT IF EXISTS {quoted(index.name)}")
-            self.run(f"DROP INDEX {self._how} IF EXISTS {self.qualified(index.name)}")
+            self.run(f"DROP INDEX {self._concurrently} IF EXISTS {self.qualified(index.name)}")
 
     def finish(self) -> None:
         check, drop = f"CONSTRAINT {self.trigger}", f"DROP CONSTRAINT IF EXISTS {self.trigger}"
@@ -282,7 +289,7 @@ class PostgreSQL(Statements):
             if change.new and change.default is not None:
                 self._alter(f"ALTER {self.new} SET DEFAULT {change.default}")
             elif (rules := self.catalog.rules(change.new)) and not rules[1]:
-                self._alter(f"ALTER {self.new} DROP DEFAULT")  # that of its domain applies again
+                self._alter(f"ALTER {self.new} DROP DEFAULT")  # the domain's default applies again
 
     def undo(self) -> None:
         if self.change.new:
@@ -295,7 +302,7 @@ class PostgreSQL(Statements):
             )
         for key in self.change.before.foreign_keys:
             self._alter(f"DROP CONSTRAINT IF EXISTS {quoted(key.name)}")
-            self._add(key, key.definition)
+            self._add_foreign_key(key, key.definition)
 
     def _drop(self, column: str) -> None:
         self.lock()

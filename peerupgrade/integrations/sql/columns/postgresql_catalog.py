@@ -112,14 +112,19 @@ class PostgreSQLCatalog(Catalog):
             raise change.refusal(
                 "there is no such column", "check the names; a schema is given as schema="
             )
+        # The trigger or the fill would miss rows, or the new column would lack what the old one
+        # has.
         if column.obstacle and change.new:  # mutant: unseen rows
             raise change.refusal(column.obstacle, "write the expansion and the contraction by hand")
         indexes = self._plain_indexes()
         users = [
-            one.description for one in self._listed(indexes) if change.new or not one.goes_along
+            one.description
+            for one in self._catalog_dependents(indexes)
+            if change.new or not one.goes_along
         ]
+        # These objects would stay with the old column, and the new one would go without them.
         # mutant: column users
-        if users := users + [str(trigger) for trigger in self._naming_triggers()]:
+        if users := users + [str(trigger) for trigger in self._triggers_naming_column()]:
             raise change.refusal_for_users(users)
         key = sa.inspect(self.connection).get_pk_constraint(change.table, column.schema)
         return Column(
@@ -138,7 +143,7 @@ class PostgreSQLCatalog(Catalog):
             for index in self.ask(_PLAIN_INDEXES)
         )
 
-    def _listed(self, carried: Iterable[Index]) -> list[Dependent]:
+    def _catalog_dependents(self, carried: Iterable[Index]) -> list[Dependent]:
         names = {index.name for index in carried}
         found = catalog.dependents(asking(self.connection), self.table, self.change.old)
         return [dependent for dependent in found if dependent.name not in names]
@@ -146,7 +151,7 @@ class PostgreSQLCatalog(Catalog):
     def _code(self, query: str) -> list[tuple[str, str]]:
         return [(name, _COMMENT_OR_TEXT.sub(r" \1", code)) for name, code in self.ask(query)]
 
-    def _naming_triggers(self) -> list[Dependent]:
+    def _triggers_naming_column(self) -> list[Dependent]:
         triggers = self._code(_TRIGGERS)
         return [
             Dependent("trigger", name) for name, code in triggers if has_word(code, self.change.old)
@@ -166,6 +171,7 @@ class PostgreSQLCatalog(Catalog):
     def check_shared_use(self, ignored: Iterable[str]) -> None:
         change, before = self.change, self.change.before
         for link in catalog.replication(asking(self.connection), self.table):
+            # Our trigger is enabled ALWAYS, so it also fires for replicated rows.
             if link.kind == catalog.SUBSCRIPTION:  # mutant: subscriber
                 raise change.refusal(
                     f"{link} writes its table, and the trigger would overwrite replicated values",
@@ -178,6 +184,7 @@ class PostgreSQLCatalog(Catalog):
                     f"{trigger} copies whole rows, and would fail once they have another column",
                     "let it list the columns, or store to_jsonb(NEW)",
                 )
+        # The domain's default acts like that of a column; see `operations._new_default`.
         if self.has_default(before.type) and not before.is_required:  # mutant: domain default
             raise change.refusal(
                 f"it allows NULL and its domain {before.type} has a default, so a trigger cannot"
@@ -199,10 +206,10 @@ class PostgreSQLCatalog(Catalog):
         carried = set(before.indexes) & set(self._plain_indexes()) if change.new else ()
         found = [
             Dependent(one.kind, one.name)
-            for one in self._listed(carried)
+            for one in self._catalog_dependents(carried)
             if change.new or not one.goes_along or (one.is_composite and not one.is_foreign_key)
         ]
-        found += self._naming_triggers() + self._copying_triggers()
+        found += self._triggers_naming_column() + self._copying_triggers()
         found += [
             Dependent("function", name)
             for name, code in self._code(_FUNCTIONS)
@@ -243,7 +250,8 @@ class PostgreSQLCatalog(Catalog):
             "DELETE": delete,
             "INSERT": f"WITH gone AS ({delete} RETURNING {names}) {insert}",
         }
-        self.run("DISCARD PLANS")  # or a function would remember the columns of an earlier try
+        # A trigger's function would otherwise keep the plan, and so the columns, of an earlier try.
+        self.run("DISCARD PLANS")
         for kind, statement in writes.items():
             try:
                 with self.rolled_back():
@@ -254,7 +262,7 @@ class PostgreSQLCatalog(Catalog):
                 if error.connection_invalidated:
                     raise
                 if sqlstate(error) in (CANCELLED, *LOCKED):
-                    break  # the table is locked meanwhile
+                    break  # the table stays locked during these tries, so stop here
                 results[kind] = first_line(error)
         return results
 

@@ -1,7 +1,8 @@
 """The trigger that keeps two columns of PostgreSQL in step.
 
 A conversion may depend on settings of the connection, such as its time zone. So the trigger's
-function fixes those that the revision had, and every later step takes them from there.
+function pins the settings that were in force when the revision ran, and every later step reads them
+from that function.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ class SyncTrigger(Target):
         row = f"FROM (SELECT NEW.*) AS {quoted(change.table)}"
         up = f"SELECT ({change.up}) INTO {new} {row};"
         if change.converts and not is_filled:
-            # No release reads the new column yet. The fill will fail, and not the running release.
+            # No release reads the new column yet. So a value that `up` cannot convert should fail
+            # the fill, and not a request of the running release.
             errors = "data_exception OR integrity_constraint_violation OR plpgsql_error"
             up = f"BEGIN {up} EXCEPTION WHEN {errors} THEN {new} := NULL; END;"
         if is_kept:

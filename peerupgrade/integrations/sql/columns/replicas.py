@@ -1,7 +1,8 @@
 """Says what a change of a table means for the replicas that PostgreSQL's catalog shows.
 
 Logical replication carries no changes of the schema, and stops at a row that does not fit. Only an
-operator can change both sides in the right order, so a drop that may stop it waits for one.
+operator can change both sides in the right order, so a drop that may stop the replication waits for
+an operator.
 """
 
 from __future__ import annotations
@@ -41,6 +42,7 @@ def obstacle(
     """Return why a drop waits for an operator, or "" if it does not."""
     for link in links(connection, table):
         may_stop = is_required or link.kind == catalog.SUBSCRIPTION
+        # A subscriber stops at a row that lacks a NOT NULL column, or has a column that it lacks.
         if may_stop and link.name not in waivers.ignored_dependents:  # mutant: replication
             line = waiver("ignored_dependents", link.name)
             return f"{_danger(link, name)}, and then write {line} at the top of the revision"

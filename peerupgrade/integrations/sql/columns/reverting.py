@@ -1,7 +1,7 @@
-"""Takes the changes of a revision back in a downgrade, however far they have got.
+"""Reverts the column changes of a revision in a downgrade, however far they have got.
 
-A column that was already dropped returns by the opposite change, which is filled in batches like
-any other. That needs commits, so a note lets an interrupted downgrade continue.
+If the old column was already dropped, the opposite change brings it back, and fills it in batches
+like any new column. That needs commits, so a note lets an interrupted downgrade continue.
 """
 
 from __future__ import annotations
@@ -64,6 +64,8 @@ def begin(connection: sa.Connection, revision: str) -> None:
     """Drop the new columns that are not needed any longer, and add the old ones that are gone."""
     known = Ledger.read(connection)
     for change in (*changes_of(known, revision), *changes_of(known, revision, Note.DROPPED)):
+        # The revision's own `downgrade` has dropped the new column, which may have been the only
+        # copy of the values. Raising here rolls that drop back.
         # mutant: last copy
         if change.new and work.statements(connection, change).catalog.rules(change.new) is None:
             raise ConfigError(
@@ -107,7 +109,7 @@ def _contract(connection: sa.Connection, changes: list[ColumnChange]) -> None:
 
 
 def validate_foreign_keys(context: MigrationContext, sql: Statements) -> None:
-    """Check the existing rows against foreign keys that have returned, once the table is free."""
+    """Check the existing rows against restored foreign keys, after the table's lock has ended."""
     for key in sql.change.before.foreign_keys:
         statement = f"ALTER TABLE {sql.table} VALIDATE CONSTRAINT {quoted(key.name)}"
         with committed(context) as commits, suppress(IntegrityError):

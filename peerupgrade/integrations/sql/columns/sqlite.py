@@ -1,9 +1,9 @@
 """Changes a column on SQLite.
 
-SQLite's triggers cannot change a row before it is checked, so neither column can be NOT NULL while
-both exist. The triggers enforce it instead. And SQLite cannot alter a column. Copying the table
-would lose its triggers and set off foreign keys, so the stored definition is edited, as the manual
-of ALTER TABLE describes for NOT NULL and defaults.
+Theory of operation: SQLite's triggers cannot change a row before it is checked, so neither column
+can be NOT NULL while both exist. The triggers enforce NOT NULL instead. SQLite also cannot alter a
+column. Copying the table would lose its triggers and fire the actions of foreign keys, so the
+stored definition is edited, as the manual of ALTER TABLE describes for NOT NULL and defaults.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class SQLite(Statements):
         return f"({column} IS {stored} COLLATE BINARY)"
 
     def lock(self) -> None:
-        """Take the database's lock for writing."""
+        """Take the database's write lock, with a DELETE that matches no row."""
         self.run(f"DELETE FROM {NOTES.name} WHERE 0")
 
     def read(self, query: Callable[[], _T]) -> _T:
@@ -110,12 +110,13 @@ class SQLite(Statements):
         change, before, table = self.change, self.change.before, self.table
         old, new, up, down = self.old, self.new, f"({change.up})", f"({change.down})"
         row = " AND ".join(f"{quoted(name)} = NEW.{quoted(name)}" for name in before.key)
-        # Each trigger sets off the other one, which must find nothing to do.
+        # Each trigger's update fires the other trigger, which must then find nothing to do.
         set_new = f"UPDATE {table} SET {new} = {up} WHERE {row}"
         set_old = f"UPDATE {table} SET {old} = {down} WHERE {row} AND {new} IS NOT {up}"
         by_old_release = f"({new} IS NULL OR {old} IS NOT ({before.default or 'NULL'}))"
         message = f"NOT NULL constraint failed: {change.table}.{change.new}".replace("'", "''")
-        # Until a release reads the new column, a gap in `up` fails the fill, and not a request.
+        # Until a release reads the new column, a NULL from `up` should fail the fill, and not a
+        # request.
         required = new if is_filled else old
         check = f"SELECT RAISE(ABORT, '{message}') FROM {table} WHERE {row} AND {required} IS NULL;"
         bodies = (

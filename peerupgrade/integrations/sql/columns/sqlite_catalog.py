@@ -50,13 +50,16 @@ class SQLiteCatalog(Catalog):
             clause = _CLAUSE.search(code := _code(sql[part]))
             is_constraint = number >= len(columns)
             about = re.split(r"(?i)\bREFERENCES\b", code[0 if is_constraint else _start(clause) :])
+            # The new column would lack a constraint or a collation that the old one has.
             # mutant: column clause
             if clause and (number == old.cid or _has_word(about[0], change.old)):
                 raise change.refusal(f"its table declares `{' '.join(sql[part].split())}`")
         indexes = tuple(self.plain_indexes())
+        # Only plain indexes are copied. Any other index, view or trigger would stay behind.
         if user := next(self._users(indexes), None):  # mutant: column index
             raise change.refusal_for_users([str(user)])
         default = old.dflt_value
+        # The trigger recognises an omitted column by its default, so that must be reproducible.
         # mutant: random default
         if default and change.new and not self.run(f"SELECT ({default}) IS ({default})").scalar():
             raise change.refusal("its default is random")
@@ -90,6 +93,7 @@ class SQLiteCatalog(Catalog):
 
     def check_shared_use(self, _ignored: Iterable[str]) -> None:
         change = self.change
+        # The foreign key would lose its parent column with the drop.
         if keys := self._incoming_keys():  # mutant: incoming key
             raise change.refusal(f"it is used by {keys[0]}")
         for index in change.before.indexes:
@@ -99,6 +103,7 @@ class SQLiteCatalog(Catalog):
                     f" checks before a trigger can act",
                     "drop the default once the running release has it in its model",
                 )
+        # The new column gets its default while both exist, so each insert applies both defaults.
         if change.default is not None and not self._do_defaults_agree():  # mutant: two defaults
             raise change.refusal(
                 f"the default {change.default} is not what `up` makes of {change.before.default},"

@@ -80,7 +80,7 @@ class Catalog(Target, ABC):
     def try_writes(self, *omitted: str) -> Mapping[str, str]:
         """Try each kind of write without some columns, and return its error, or "" if it works.
 
-        A kind is left out if the attempt has shown neither.
+        A kind of write is left out if the attempt was inconclusive, as after a timeout.
         """
 
 
@@ -130,14 +130,14 @@ class Statements(Target, ABC):
 
     @abstractmethod
     def release(self) -> None:
-        """Let the new release do without a column that is going to be removed."""
+        """Prepare a column for its removal, so that the new release can write without it."""
 
     @abstractmethod
     def fill(self, update: Callable[[], int], *, is_limited: bool) -> int:
         """Run the statement that fills one batch, without any trigger, and return its result.
 
         Raises:
-            TimeoutError: The batch `is_limited`, and was given up because it took too long.
+            TimeoutError: The batch `is_limited`, and was aborted because it took too long.
         """
 
     def restore_triggers(self) -> None:

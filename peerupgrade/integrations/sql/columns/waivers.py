@@ -1,4 +1,4 @@
-"""The variables by which a revision lets a column be dropped in spite of a finding.
+"""The variables with which a revision allows a drop despite lost values or dependents.
 
 They are not arguments of `replace_column`, because an author usually adds them after the revision
 has run. So they are read from its module each time, like `contract_after`.
