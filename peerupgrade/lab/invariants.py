@@ -32,7 +32,7 @@ class OperatingNode(Struct, frozen=True):
     """
 
     id: str
-    start: tuple[str, int]  # its token and incarnation
+    start: tuple[str, int]
     installed: Version
     lowest: Version
     version: Version
@@ -111,10 +111,11 @@ def provisional_understood(operating: Sequence[OperatingNode]) -> str | None:
 def runs_as_member(
     node_id: str, supported: tuple[Version, Version], acting: Version | None, *, has_left: bool
 ) -> str | None:
-    """Check that a program runs before its readmission only as a member that fits (S31).
+    """Check that a program runs before its readmission only if its node is a member (S31).
 
-    `supported` has its lowest and highest version. `acting` is None if the store cannot know this
-    member, and `has_left` says that it had left before its restart.
+    The release must also support the acting version. `supported` has its lowest and highest
+    version. `acting` is None if the store has forgotten the member or is unverified. `has_left`
+    says whether the node had left the cluster before its restart.
     """
     if has_left:
         return f"S31: the program of {node_id} runs unconfirmed, although the node has left"
@@ -128,7 +129,10 @@ def runs_as_member(
 
 
 def kept_program_fits(node_id: str, told: ActingOrder, acting: ActingOrder) -> str | None:
-    """Check that a program kept running in its turn was `told` the current `acting_order` (S34)."""
+    """Check that a program which keeps running during its turn has the acting version (S34).
+
+    `told` is the `acting_order` to which the program has last switched.
+    """
     if told == acting:
         return None
     return f"S34: the program of {node_id} goes on at {told}, the cluster acts at {acting}"
@@ -202,6 +206,7 @@ def newest_is_read(key: str, found: int | None, possible: Collection[int | None]
 
 def layout_is_kept(record: ClusterRecord, persisted: ClusterRecord | None) -> str | None:
     """Check that a recovered store's layout is not older than one that a member has saved (S29)."""
+    # The layout of another cluster says nothing about this one.
     if persisted is None or persisted.generation != record.generation:
         return None
     if persisted.layout > record.layout:
@@ -235,8 +240,9 @@ def acting_never_falls(before: ClusterRecord | None, after: ClusterRecord) -> st
 
 
 def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> str | None:
-    """Check that no document has a newer format once all have confirmed a downgrade (S6)."""
+    """Check that no document is newer than the acting version after a settled downgrade (S6)."""
     newest = max(formats, default=None)
+    # Until a downgrade has settled, some nodes may still write the newer format.
     if not record.downgrades or not record.is_settled or record.acting is None or newest is None:
         return None
     if newest > record.acting:
@@ -247,7 +253,10 @@ def no_newer_document(record: ClusterRecord, formats: Collection[Version]) -> st
 def epoch_given_once(
     given: Mapping[tuple[str, int], str], generation: str, epoch: int, token: str
 ) -> str | None:
-    """Check that no two masters share an epoch (S4); `given` has tokens by generation and epoch."""
+    """Check that no two masters share an epoch (S4).
+
+    `given` has the token of each earlier master, by generation and epoch.
+    """
     owner = given.get((generation, epoch), token)
     return None if owner == token else f"S4: epoch {epoch} was assigned twice"
 
@@ -281,9 +290,13 @@ def node_never_falls_back(
 def persisted_before_operating(
     node_id: str, version: Version, remembered: ClusterRecord | None
 ) -> str | None:
-    """Check that a node operates only at a version that its disk has `remembered` (S5, by R11)."""
+    """Check that a node operates only at a version that it has saved on its disk (S5, by R11).
+
+    `remembered` is the cluster record on that disk.
+    """
     if remembered is None or remembered.acting is None:
         return f"S5: {node_id} operates at {version}, but its disk has no record"
+    # After a downgrade, the disk may have the lower version before the node has switched to it.
     if remembered.acting < version and not remembered.downgrades:
         return f"S5: {node_id} operates at {version}, which is not on its disk"
     return None
@@ -403,13 +416,15 @@ def drained_before_install(node_id: str, member: Member | None, *, operates: boo
 def no_raise_while_rollout_holds(before: ClusterRecord | None, after: Version | None) -> str | None:
     """Check that the acting version does not rise while a rollout forbids it (S21).
 
-    It does so while it is paused, rolled back or a downgrade, and in a bake time or a probation.
+    A rollout forbids the raise while it is paused or rolled back, during its bake time and its
+    probation, and if it is a downgrade.
     """
     rollout = before.rollout if before is not None else None
     if before is None or rollout is None or before.acting is None:
         return None
     if after is None or after <= before.acting:
         return None
+    # A restart or a task installs no release, so there is nothing for it to judge.
     if rollout.kind.keeps_versions:
         return None
     bakes = rollout.strategy.bake_ms and rollout.phase is not RolloutPhase.PROBATION
@@ -430,8 +445,8 @@ def has_good_release(
 ) -> str | None:
     """Check that after a rollback a node serves with the release `good`, like all others (S30).
 
-    The rollout had begun to install its release on this node. `is_readable` is false if the node's
-    version cannot be read, as after half an installation.
+    Call this only for nodes on which the rollout had begun to install its release. `is_readable` is
+    false if the node's version cannot be read, as after a partial install.
     """
     node_id, installed = member.id, member.installed
     if not is_readable or installed != good or installed.satisfies(rollout.version):
@@ -464,12 +479,14 @@ def only_healthy_upgraded(
 ) -> str | None:
     """Check that a turn is given only while the nodes already upgraded are healthy (S20).
 
-    `rollout` and `members` are from just after it. `given` has the ids of all turns so far that
-    install this version.
+    `rollout` and `members` are from just after `turn` was given. `given` has the ids of all turns
+    so far that install this version.
     """
     taken = members[turn.node]
+    # A rollback is the answer to unhealthy nodes, and a member on standby serves nobody.
     if _rolls_back(rollout, turn) or taken.membership is MembershipState.STANDBY:
-        return None  # a rollback, or a member on standby that runs no program
+        return None
+    # A node is judged only after its turn, and not at all if an operator has skipped it.
     at_work = {turn.node for turn in rollout.turns} | set(rollout.skipped)
     for member in members.values():
         work, health = member.turn_progress, member.health
@@ -482,7 +499,8 @@ def only_healthy_upgraded(
 def is_repair(rollout: Rollout, taken: Member, members: Iterable[Member]) -> bool:
     """True if a rollout may take a member down beyond its budget, as an exception to S15 and S43.
 
-    The member must go back to an older release. Its program must be broken, or every old one.
+    That is allowed only when the member returns to an older release (R64). In addition, either its
+    own program is broken, or the programs of all members with an older release are.
     """
 
     def is_broken(member: Member) -> bool:
@@ -501,6 +519,7 @@ def all_have_prepared(
     rollout: Rollout, turn: Turn, members: Mapping[str, Member], ready: Collection[str]
 ) -> str | None:
     """Check that a turn is given only once all serving members have prepared (S25)."""
+    # In a rollback, each node prepares in its own turn, if at all (R76). A task has no release.
     if _rolls_back(rollout, turn) or turn.task:
         return None
     others = {other.node for other in rollout.turns if other != turn} | set(rollout.skipped)
@@ -521,8 +540,9 @@ def nothing_upgraded_while_frozen(
 ) -> str | None:
     """Check that the master's write in a freeze neither gives a turn nor raises (S26)."""
     freeze = before.freeze_at(now_ms)
+    # A freeze does not forbid going back, and that includes undoing a downgrade (R47).
     if freeze is None or before.acting is None or before.downgraded_from is not None:
-        return None  # the return from a downgrade is a way back, too
+        return None
     if after.acting_order > before.acting_order and after.downgrades == before.downgrades:
         return f"S26: raised to {after.acting} in the freeze {freeze.period}"
     known, rollout = before.rollout.turns if before.rollout is not None else (), after.rollout
@@ -534,12 +554,12 @@ def nothing_upgraded_while_frozen(
 
 
 def _rolls_back(rollout: Rollout, turn: Turn) -> bool:
-    """True if `turn` undoes an upgrade, and is not part of a downgrade by an operator."""
+    """True if `turn` rolls an upgrade back, and is not part of a downgrade by an operator."""
     return turn.restores and rollout.kind is not RolloutKind.DOWNGRADE
 
 
 def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | None:
-    """Check that a raise waits for the health of each serving member that asks so (S23, R33)."""
+    """Check that a raise waits for each serving member whose health is required (S23, R33)."""
     for member in members:
         required = member.health is not None and member.health.required
         if (
@@ -554,9 +574,9 @@ def programs_are_healthy(acting: Version, members: Iterable[Member]) -> str | No
 def rejected_release_is_gone(
     node_id: str, work: TurnProgress, rejected: Version, acting: Version
 ) -> str | None:
-    """Check that a node does not serve again with an abandoned release still installed (S35).
+    """Check that a node does not serve again with a rejected release still installed (S35).
 
-    If an upgrade is given up after `rejected` was installed, the node must reinstall its previous
+    If an upgrade is aborted after `rejected` was installed, the node must reinstall its previous
     release. Otherwise its next start would run `rejected`. The check passes anyway if the previous
     release is older than the acting version, or if the reinstallation was begun, because an
     operator may cancel it. `work` is the node's progress in that upgrade.
@@ -638,9 +658,10 @@ def step_ran_once(
 
 
 def loss_is_noticed(node_id: str, unnoticed: int) -> str | None:
-    """Check that an anonymous store knows of its loss once a witness has sent it a request (S47).
+    """Check that an anonymous store notices its loss at the first request of a witness (S47).
 
-    `unnoticed` is the number of writes that it has lost without changing its identity.
+    A witness is a node that has seen one of the lost writes. `unnoticed` is the number of writes
+    that the store has lost without changing its identity.
     """
     if not unnoticed:
         return None

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 class Agenda:
     """The simulator's clock and event queue; actions due together run in scheduling order.
 
-    `look` is called after the first action at or after `look_at_s`. Since it is no action itself,
-    it cannot change the course of a simulation.
+    `look` is called after the first action at or after `look_at_s`. It is not scheduled as an
+    action, so it changes neither `count` nor the order of events.
     """
 
     now_s: float = 0.0

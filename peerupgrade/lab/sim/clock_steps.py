@@ -35,11 +35,16 @@ from peerupgrade.lab.sim.releases.programs import NEW, OLD, Programs
 from peerupgrade.lab.sim.releases.script import OPERATOR, Script
 
 HOUR_MS = 3_600_000
+# The true time. It lies a day after the beginning of the epochs (R75), so that a clock which is an
+# hour behind does not fall before that beginning.
 _RIGHT_MS = EPOCHS_BEGIN_MS + 24 * HOUR_MS
 _LEASE_S, _RESTART_S = 6.0, 2.0
-_SOON_S = 20.0  # a lock, a quarantine, a lease and the pauses between attempts
-_NOTICED_S = 15.0  # a master at rest reads the store this often
+# Enough time for a lock, a quarantine and a lease to end, with the pauses between attempts.
+_SOON_S = 20.0
+# An idle master reads the store, and so notices a step, only this often.
+_NOTICED_S = 15.0
 _WAIT_MS = 15_000  # longer than the grace that a new master gives a bake time
+# The kinds of waiting time, each with the options of the rollout that asks for it.
 _WAITS = {
     "bake_s": Strategy(),  # a setting of the nodes, which needs no rollout
     "bake_ms": Strategy(bake_ms=_WAIT_MS),
@@ -139,6 +144,7 @@ class ClockSteps(Script):
             self._start(machine)
 
     def _strike(self) -> None:
+        """Let a random host die, reboot, restart or be replaced, or do nothing."""
         world, machine = self.world, self._rng.choice(self._living)
         fault = self._rng.choice(("none", "dies", "reboots", "restarts", "is replaced"))
         if fault == "dies" and len(self._living) == len(self._machines):
@@ -156,7 +162,7 @@ class ClockSteps(Script):
             self._start(machine)
 
     def _replace(self, container: Machine) -> None:
-        """Start new containers under the same name, until the lease of the old one frees that."""
+        """Start new containers under the same name, until the old lease ends and frees it."""
         for _ in range(round(_SOON_S / _RESTART_S)):
             self.world.kill(container)
             container.disk, container.disk_lost = PersistedState(), True
@@ -168,7 +174,7 @@ class ClockSteps(Script):
     # --- checks -----------------------------------------------------------------------------------
 
     def _check_recovery(self) -> None:
-        """Expect a master, service and the job; and then that dead members can be got rid of."""
+        """Expect a master, serving hosts and a running job, and then the removal of dead hosts."""
         world, expect = self.world, partial(self._expect, invariant="S80", limit_s=_SOON_S)
         self._coverage.note("S80")
         self._wait(world.config.ttl_s)
@@ -183,7 +189,10 @@ class ClockSteps(Script):
         expect(lambda: world.store.verified_record is not None, "the store stays unverified")
 
     def _is_gone(self, dead: Machine) -> bool:
-        """True once a dead host is no member. Without a lease, that takes an operator."""
+        """True once a dead host is neither a member nor expected back.
+
+        Without a lease, that takes an operator, so this method also sends the exclusion.
+        """
         state = self.world.store.state
         member = state.members.get(dead.name)
         is_expected = any(node.id == dead.name for node in state.stopped)
@@ -193,6 +202,7 @@ class ClockSteps(Script):
         return member is None and not is_expected
 
     def _upgrade(self) -> None:
+        """Step the clock during a waiting time, which must end neither late nor early."""
         world, rng = self.world, self._rng
         self._wait(rng.choice((0.0, 2.0)))
         waits = self._begin_upgrade()
@@ -201,16 +211,22 @@ class ClockSteps(Script):
         self._wait(rng.uniform(0.0, 0.8) * _WAIT_MS / 1000)
         error_ms = world.store.skew_ms - _RIGHT_MS
         self._set_clock(0 if error_ms else rng.choice((-HOUR_MS, HOUR_MS)))
+        # A soak time is waited once for each machine.
         limit_s = _NOTICED_S + _SOON_S + len(self._machines) * _WAIT_MS / 1000
         has_risen = self._run_until(lambda: world.acting == world.versions[NEW], limit_s)
         require(None if has_risen else f"S80: {self._awaited} does not end")
         self._coverage.note("S81")
         waited_s = world.agenda.now_s - began_s
+        # The wait may have begun a moment before the story noticed it, hence the tolerance.
         if waits and waited_s < _WAIT_MS / 1000 - 1.0:
             require(f"S81: {self._awaited} has ended after {waited_s:.1f} s")
 
     def _begin_upgrade(self) -> bool:
-        """Upgrade the embedded nodes by hand, and the others by a rollout; True if that waits."""
+        """Upgrade the embedded nodes by hand, and the agents by a rollout.
+
+        Return whether the upgrade must wait. A soak time lies between two turns, so it needs two
+        agents.
+        """
         world = self.world
         agents = [machine for machine in self._machines if not machine.has_program]
         if self._awaited != "bake_s":

@@ -14,7 +14,7 @@ from peerupgrade.core.messages import effects, requests
 from peerupgrade.core.messages.locks import LockRequest
 from peerupgrade.core.raising.acting import DecisionKind
 
-# The requests of a node that write, without commits.
+# The requests with which a node writes. Commits are named separately, by their decision.
 _WRITES = (
     requests.Init,
     requests.Admit,
@@ -43,8 +43,9 @@ _LOCKS = {
 _WRITE_NAMES: dict[type, str] = {kind: kind.__name__.lower() for kind in _WRITES} | {
     requests.MoveDocuments: "moverecords"
 }
-# The programs of the simulations with crash points have neither databases nor startups, and their
-# nodes are never expected back. Their operators convert nothing back, and set no clock.
+# The decisions without crash points. Most cannot occur in the simulations that set traps: there,
+# programs have neither databases nor startups, no stopped node is expected back, and operators
+# neither convert data back nor set the clock.
 _NEVER_ARMED = (
     DecisionKind.CLOCK_STEPPED,
     DecisionKind.BAKE_WATCHED,
@@ -53,7 +54,8 @@ _NEVER_ARMED = (
     DecisionKind.AWAITED,
     DecisionKind.CONVERTING_BACK,
     DecisionKind.CONVERTED_BACK,
-    # Further points would change the traps of all kept seeds. A test kills the master at these.
+    # These two can occur, but more crash points would change the traps of all kept seeds. A
+    # separate test kills the master at them.
     DecisionKind.MIGRATIONS_NOTED,
     DecisionKind.MIGRATIONS_LOST,
 )

@@ -1,10 +1,11 @@
 """Deploys good and bad releases on a platform, and checks the verdict on each (S51, S52).
 
 Theory of operation: a service has a web container, and perhaps a worker. Each deploy brings a named
-change, a contraction, or both. The scenario decides what the web container of that release does,
-so it knows the right verdict without asking the rules. A release that has not passed is rolled
-back, and the next one either repeats it or reverts it, with another name in its place. The first
-release may have no node at all, as before the adoption of peerupgrade.
+change, a contraction, or both. The story decides how the web container of that release behaves, so
+it knows without asking the core whether the release should pass its bake time. A release that has
+not passed is rolled back. The next deploy either repeats that release, or replaces its change by
+one with another name. The first release may have no node at all, as before the adoption of
+peerupgrade.
 """
 
 from __future__ import annotations
@@ -33,16 +34,22 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.world import World
 
 _BAKE_S, _LEASE_S, _LOOK_S = 40.0, 4.0, 1.0
-_LIFE_S = (3.0, 6.0)  # of a web container that does not last
+# The range of lifetimes of a web container that is replaced again and again.
+_LIFE_S = (3.0, 6.0)
 _DEPLOYS = 3
 
 
 class Conduct(Enum):
-    """What the web containers of a release do."""
+    """How the web containers of a release behave.
+
+    `STEADY` containers keep running, and `RECYCLED` ones are stopped gracefully and replaced.
+    `TERMINATED` containers end abruptly, but have announced that they may. `KILLED` ones end
+    without warning. The last two kinds never finish their startup, or answer only with errors.
+    """
 
     STEADY = auto()
     RECYCLED = auto()
-    TERMINATED = auto()  # they vanish, but announce that
+    TERMINATED = auto()
     KILLED = auto()
     FAILED_STARTUP = auto()
     ONLY_ERRORS = auto()
@@ -56,7 +63,8 @@ class Conduct(Enum):
 @dataclass(frozen=True, slots=True)
 class _Release:
     changes: tuple[str, ...] = ()
-    contractions: str = "none"  # the fingerprint
+    # The fingerprint of the release's contractions.
+    contractions: str = "none"
     has_node: bool = True
 
 
@@ -73,11 +81,11 @@ class _Platform(World):
         self.restart(machine)
 
     def is_repairable(self, machines: Sequence[Machine]) -> bool:
-        """What a container does wrong, its release does."""
+        """Return False, because a container's faults are always those of its release."""
         return False
 
     def end_faults(self) -> None:
-        """Let no contraction be due any more, because only the story runs them."""
+        """Also withdraw waiting contractions, because nothing runs them once the story ends."""
         World.end_faults(self)
         for machine in self.machines.values():
             self.feed(machine, inputs.ContractionWaits(""))
@@ -103,6 +111,7 @@ class Deploys:
         self._size = rng.randint(1, 2)
         self._conduct, self._replaced_at_s = Conduct.STEADY, inf
         self._contracted = self._proven.contractions
+        # The earliest time at which the deployed release may pass its bake time.
         self._may_pass_at_s = inf
 
     def play(self) -> None:
@@ -131,9 +140,11 @@ class Deploys:
         world, rng = self.world, self._rng
         self._coverage.note("S51")
         self._run(rng.uniform(0.3, 0.8) * _BAKE_S)
+        # Sometimes the operator rolls a good release back before its bake time is over.
         if self._conduct.is_good and rng.choice((False, False, True)):
-            return False  # the operator has second thoughts
+            return False
         rng.choice((lambda: None, self._outage, self._hold))()
+        # An operator may end the bake time by hand, and the release then passes despite its errors.
         if self._conduct is Conduct.ONLY_ERRORS and rng.choice((False, True)):
             self._may_pass_at_s = 0.0
             self._run(_BAKE_S, lambda: world.command(EndBake("operator")))
@@ -160,6 +171,7 @@ class Deploys:
         self._may_pass_at_s = may_pass_at_s
 
     def _return(self) -> None:
+        """Deploy the last release that has passed, and check that it serves."""
         self._deploy(self._proven, Conduct.STEADY)
         self._run(self._rng.uniform(0.6, 1.0) * _BAKE_S)
         for machine in self._containers:
@@ -177,7 +189,9 @@ class Deploys:
         self._run(self._rng.uniform(0.0, 3.0))
         for machine in old:
             world.feed(machine, inputs.Stop(leave=True))
-        if conduct.is_good:  # nobody can see how long containers without a node have run
+        # The bake time begins when the old containers stop. If they had no nodes, the cluster
+        # cannot see them, so it has begun up to a few seconds ago with the new containers.
+        if conduct.is_good:
             self._may_pass_at_s = world.agenda.now_s + _BAKE_S - (0.0 if old else 4.0)
 
     def _start(self, *, is_web: bool) -> Machine:
@@ -188,6 +202,7 @@ class Deploys:
         if conduct is Conduct.FAILED_STARTUP:
             world.feed(machine, inputs.ProgramChanged(inputs.ProgramState.STARTING))
         elif conduct is Conduct.ONLY_ERRORS:
+            # Nine of nine requests have failed.
             world.feed_later(machine, 2.0, inputs.ProcessSeen(ProcessReport(9, 9)))
         elif conduct is Conduct.TERMINATED:
             world.feed(machine, inputs.ProcessSeen(ProcessReport(may_vanish=True)))
@@ -209,6 +224,7 @@ class Deploys:
     # --- time -------------------------------------------------------------------------------------
 
     def _run(self, duration_s: float, until: Callable[[], bool] = lambda: False) -> None:
+        """Let time pass, and check that the release takes no irreversible step too early."""
         agenda = self.world.agenda
         end_s = agenda.now_s + duration_s
         while agenda.now_s < end_s and not until():
@@ -221,7 +237,7 @@ class Deploys:
                 raise ViolationError(f"S51: {self.world.release} has passed: {self._conduct.name}")
 
     def _catch_up(self) -> None:
-        """Do what each member does for its database: run a due contraction, or say why it waits."""
+        """Act as each member's SQL integration: run a due contraction, or report why it waits."""
         world, store, due = self.world, self.world.store, self.world.release.contractions
         seen = world.snapshot()
         if not store.up or not is_formed(seen):

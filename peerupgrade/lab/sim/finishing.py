@@ -11,6 +11,7 @@ from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.world import World
 
+# How long a restart, a task or a downgrade may run before the operator aborts it.
 _OTHERS_MS = 15_000
 
 
@@ -24,7 +25,9 @@ def help_out(world: World) -> None:
     _end_long_rollout(world)
     _return_slots(world)
     followed = set()
-    while True:  # each act may change the advice, but none is repeated at once
+    # Each remedy may change the advice, so read it again after each. `followed` keeps the loop from
+    # acting on the same nodes twice, or from repeating a remedy that names no node.
+    while True:
         pairs = ((one.source, operator.first_way(one)) for one in operator.advice(operator.why()))
         new = [(source, way) for source, way in pairs if way and way.act != Act.WAIT]
         if not (new := [pair for pair in new if (pair[1].nodes or pair[1]) not in followed]):
@@ -67,7 +70,8 @@ def _maintain(world: World, machine: Machine, newest: int) -> None:
     )
     installed = world.versions[machine.version]
     at_acting = acting is not None and installed <= acting
-    is_too_old = acting is not None and installed < acting  # it is down, and others may wait for it
+    # Such a node cannot serve, and the others may be waiting for it, so it is upgraded at once.
+    is_too_old = acting is not None and installed < acting
     complete = record is not None and record.data == record.acting
     may_upgrade = is_too_old or (complete and not returning)
     if machine.version < newest and may_upgrade and (node is None or at_acting):

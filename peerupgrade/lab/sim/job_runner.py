@@ -1,4 +1,4 @@
-"""The master jobs of the simulated programs, and the world's own account of who runs them (S60)."""
+"""Runs the master jobs of the simulated programs, and checks that none runs twice (S60)."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ class JobRunner:
     Attributes:
         runs: The jobs that run, or are still ending.
         ending_s: How long a job takes to end once it is cancelled.
-        broken: The machines on which `JOB` fails, each with the time that it needs for that.
+        broken: The machines on which `JOB` fails, each with the seconds that an attempt takes to
+            fail.
         starts: How often a node has begun a job.
     """
 
@@ -58,6 +59,7 @@ class JobRunner:
         if others := [run.machine for run in self._accountable if run.job == job]:
             raise ViolationError(f"S60: {job} runs on {others[0].name} and on {machine.name}")
         last, this = self._last_runs.get(job, (0, "")), (epoch, machine.name)
+        # A node may begin a job again within its own epoch. Any other start needs a higher one.
         if this != last and epoch <= last[0]:
             raise ViolationError(f"S60: the epoch of {job} goes from {last} to {this}")
         self._last_runs[job], self.starts = this, self.starts + 1
@@ -87,12 +89,19 @@ class JobRunner:
 
     @property
     def _accountable(self) -> list[Run]:
-        """The runs on machines that were not too recently frozen to have ended them."""
+        """The runs to which S60 applies.
+
+        A frozen process cannot end its jobs, so its runs are exempt until it has had `ending_s` to
+        do so.
+        """
         thawed_s = self.world.agenda.now_s - self.ending_s - 0.01
         return [run for run in self.runs if run.machine.paused_until_s < thawed_s]
 
     def _watch(self, run: Run, began_s: float, pause_s: float) -> None:
-        """Look from time to time whether the attempt that begins at `began_s` has failed."""
+        """Poll whether the attempt that begins at `began_s` has failed, and then report that.
+
+        `pause_s` is the pause before the next attempt, which grows with each failure.
+        """
         agenda, machine = self.world.agenda, run.machine
 
         def look() -> None:

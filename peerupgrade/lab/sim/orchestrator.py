@@ -24,6 +24,7 @@ BUDGET = 1
 _ACTION_S = (0.2, 0.6)
 _STOP_S = 1.5
 _DEATHS = 0.05  # probability that the script dies, at each action
+# The probability that the script misses the reply that grants its slot, and asks again.
 _LOST_ANSWERS = 0.2
 
 
@@ -66,6 +67,7 @@ class Orchestrator:
         self._later((lambda: self._take_down(machine)) if given else self.begin)
 
     def _is_given(self, machine: Machine) -> bool:
+        """Ask the store for a machine's slot, and return whether the script has it."""
         if not self.world.store.up:
             return False
         try:
@@ -77,7 +79,8 @@ class Orchestrator:
         return isinstance(self.world.execute(request, self.name), Done)
 
     def _may_upgrade(self, machine: Machine) -> bool:
-        named = self.world.machines.get(machine.name) is machine  # and no impostor
+        # Leave out a second machine that uses the same name.
+        named = self.world.machines.get(machine.name) is machine
         if machine.node is None or not named:
             return False
         installed = self.world.versions[machine.version]
@@ -87,14 +90,15 @@ class Orchestrator:
         """Stop a node and upgrade it, if the script still has its slot.
 
         The store is asked again at the last moment, because the member may have restarted. Without
-        the permission, the script starts over. If the node may not be upgraded now, the script
-        gives the permission back.
+        the slot, the script starts over. If the node may not be upgraded now, the script gives the
+        slot back.
         """
         world = self.world
         if not self._is_given(machine):
             self._later(self.begin)
         elif not self._may_upgrade(machine):
-            # A predecessor may have taken down what does not operate.
+            # If the node does not operate, an earlier script may have taken it down with this slot.
+            # The slot must then be kept until the node serves again.
             operates = any(node.id == machine.name for node in world.operating())
             outcome = SlotOutcome.UNUSED if operates else SlotOutcome.UP
             self._later(lambda: self._wait_for(machine.name, outcome))
@@ -107,9 +111,9 @@ class Orchestrator:
     def _wait_for(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
         """Give back the slot, and then continue with the next node.
 
-        This is retried until the store accepts it, or no longer knows the permission. With the
-        `outcome` UP, the store accepts it once the node has been down and serves again. UNUSED says
-        that the node was never taken down, so no restart is awaited.
+        This is retried until the store accepts it, or no longer knows the slot. With the `outcome`
+        UP, the store accepts it once the node has been down and serves again. UNUSED says that the
+        node was never taken down, so no restart is awaited.
         """
         if self.world.store.up:
             reply = self.world.execute(ReturnSlot(node_id, self.name, outcome), self.name)

@@ -1,10 +1,11 @@
-"""Asks what the clients get while a fault lasts and no operator comes (S62).
+"""Checks that programs serve while a host stays dead and no operator comes (S62).
 
-Theory of operation: the other stories repair the cluster before they judge it, so they cannot see
-a program that stays down until then. Here a host dies for good, and faults that end by themselves
-strike the rest. After each of them, every living host that does not serve needs a good reason. The
-first test of that reason is a trial: the same machine starts in a world whose store is down. The
-embedded nodes have a master job, which must run as long as one of them serves (S61).
+Theory of operation: the other stories repair the cluster before they judge it, so they cannot see a
+program that stays down until the repair. Here a host dies for good, and temporary faults hit the
+others. After each fault, every living host must serve, unless the guide lists a reason for it to
+wait. To find out whether the store is what keeps a program down, a copy of its machine is started
+in a second world whose store is down. The embedded nodes also have a master job, which must run as
+long as one of them serves (S61).
 """
 
 from __future__ import annotations
@@ -52,8 +53,10 @@ class Outages(Script):
         super().__init__(Hosts(config, rng, Checker(coverage=coverage).observe, tracing=tracing))
         self.world.programs, self._coverage = Programs(self.world, rng), coverage
         self.world.store.skew_ms = EPOCHS_BEGIN_MS  # a clock that is roughly right
-        self._disks: dict[Machine, PersistedState] = {}  # when each last started or served
-        self._restarted: set[Machine] = set()  # stopped in order, which the store still knows
+        # Each machine's disk as it was when the machine last started or served.
+        self._disks: dict[Machine, PersistedState] = {}
+        # The machines that were stopped gracefully, as long as the store has not lost those stops.
+        self._restarted: set[Machine] = set()
 
     def play(self) -> None:
         """Raise `ViolationError` if a program stays down, or a rule about versions is broken."""
@@ -175,6 +178,7 @@ class Outages(Script):
         return serving_behaviour(machine.membership, world.clock_s(machine)) is not None
 
     def _serves_without_store(self, machine: Machine) -> bool:
+        """True if a copy of the machine serves in a world whose store is down."""
         trial = Hosts(self.world.config, Random(0), lambda *_: None)
         trial.programs, trial.store.up = Programs(trial, trial.rng), False
         name, disk = machine.name, self._disks[machine]
@@ -196,12 +200,14 @@ class Outages(Script):
                 require(f"{down} it would serve if the store were down, too")
             if any(other.version == machine.version for other in serving):
                 require(f"{down} another host serves with its release")
+            # A dead member with a newer release may be the only one to know of a raise (R74).
             if machine in self._restarted and all(one.version <= machine.version for one in dead):
                 require(f"{down} it has only been restarted")
 
     def _check_job(self) -> None:
         nodes = [one.node for one in self._living if one.has_program and one.node]
         members = [node.membership for node in nodes if node.membership.registered]
+        # Without its lock servers, the cluster has no master, and so cannot run the job.
         if any(one.operating for one in members) and all(one.up for one in self.world.locks):
             self._coverage.note("S61")
             if not self.world.jobs.running:
@@ -210,7 +216,9 @@ class Outages(Script):
     def _is_rightly_refused(self, machine: Machine) -> bool:
         """True if the store has another cluster, or one for which the release is too old.
 
-        A raise that has begun can be withdrawn, unless the store may have lost its end.
+        A verified store withdraws an unfinished raise for such a node (R59), so the acting version
+        is the limit. An unverified store may have lost the end of that raise, so the floor is the
+        limit.
         """
         oldest = self._record.acting if self.world.store.verified_record else self._record.floor
         is_too_old = oldest is not None and self.world.versions[machine.version] < oldest

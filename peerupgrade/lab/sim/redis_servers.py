@@ -46,9 +46,11 @@ _Promise: TypeAlias = (
     | requests.DecideMigration
 )
 # How long an isolated primary accepts writes after its replica was promoted (R21). That is up to
-# `min-replicas-max-lag` and 2 s, less the time until the promotion: 0 with the guide's settings.
-DEFAULT_LAG_S = 12.0  # with the defaults of Redis and a promotion at once
-REPLICA_LAG_S = 1.0  # what leases tolerate without a longer `quarantine_s`
+# `min-replicas-max-lag` plus 2 seconds, minus the time until the promotion. It is 0 with the
+# guide's settings, and has this value with the defaults of Redis and an immediate promotion.
+DEFAULT_LAG_S = 12.0
+# The longest such time that leases tolerate without a longer `quarantine_s`.
+REPLICA_LAG_S = 1.0
 
 
 @dataclass(slots=True)
@@ -62,10 +64,11 @@ class SimStore:
             `min-replicas-to-write` (R21).
         process, identity: The number and the name of the server process. Both change with a restart
             or a failover, by which nodes notice that writes may be lost.
-        is_anonymous: Whether the identity comes from the `ledger` instead, which `ledger_copy`
-            follows as `copy` follows the `state`.
+        is_anonymous: Whether the server hides its process, so that the identity comes from the
+            `ledger` of receipts. `ledger_copy` is the replica's copy of that ledger.
         unnoticed: The receipts of the writes that were lost since the identity last changed. Only
             the checker reads them.
+        skew_ms: How far the server's clock is ahead.
     """
 
     with_replica: bool
@@ -122,6 +125,7 @@ class SimStore:
             return Failed("the server refuses writes"), []
         if self.receipt_for(request) is not None:
             self._check_receipts(request, shown, self.now_ms(now_s))
+        # The replicas must have the floor before the raise, so no raise is sent ahead (R73).
         if self.with_replica and isinstance(request, requests.Commit):  # mutant: R73 replica
             request = replace(request, raise_ahead=None)
         reply, messages = execute(self.state, request, self.now_ms(now_s), self.identity)

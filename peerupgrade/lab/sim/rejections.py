@@ -1,6 +1,6 @@
 """The simulator's own record of the releases that were rejected.
 
-The checks of advice must not ask the core which releases it has given up, because a wrong answer
+The checks of advice must not ask the core which releases it has rejected, because a wrong answer
 would then excuse the very advice that it causes. So this record follows only what an operator sees
 on the screen: how each rollout has ended, and which release was named next.
 """
@@ -34,15 +34,18 @@ class Rejections:
             return
         rollout, ended = record.rollout, last.rollout if record.rollout is None else None
         if rollout is not None and rollout.downgrade:
+            # Note the releases that the downgrade takes away from the members.
             going = (member.turn_progress for member in members)
             self._removed |= {one.before for one in going if one and one.version == rollout.version}
             self._removed = {release for release in self._removed if release > rollout.version}
         elif rollout is not None and not rollout.task:
-            self.releases.discard(rollout.version)  # it is judged again at its end
+            # A new rollout gives the release another chance, and its end decides again.
+            self.releases.discard(rollout.version)
         if ended is not None and ended.downgrade:
             self.releases |= set() if ended.aborted else self._removed
             self._removed = set()
         elif ended is not None and not ended.task and (ended.aborted or ended.rollback):
             self.releases.add(ended.version)
+        # A release that the acting version has reached no longer counts as rejected.
         if record.acting is not None:
             self.releases = {release for release in self.releases if release > record.acting}

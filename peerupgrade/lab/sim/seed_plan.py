@@ -2,6 +2,10 @@
 
 Each planned event has a random generator of its own, so leaving one out does not change the others.
 That makes it possible to shrink a run that fails.
+
+Most seeds draw from all kinds of faults. Some situations almost never arise that way, so certain
+seeds are set aside for them. Each such group is given as a divisor and a remainder, and has a
+pattern that selects its faults by name.
 """
 
 from __future__ import annotations
@@ -48,10 +52,13 @@ _PREPARES, _HAS_PREPARE_STEP = 0.5, 0.8  # share of worlds, and of the nodes in 
 _WRITES = 0.7  # share of worlds with shared data and hooks
 _PARTITIONS = (1, 1, 1, 2, 3, 5)
 _GOSSIP_S = (*(0.0,) * 9, 2.0, 2.0, 0.5)  # mostly none: gossip makes many events
-_ARMED = (6, 14)  # traps at crash points in each seed
+# The range for the number of traps at crash points in each seed.
+_ARMED = (6, 14)
 
-_PLATFORMS = (11, 9)  # seeds with this divisor and remainder run containers on a platform
-# A platform replaces and renames its containers itself, so there are no rollouts and no namesakes.
+# These seeds run containers on a platform.
+_PLATFORMS = (11, 9)
+# A platform replaces and renames its containers itself, so it has neither rollouts nor two nodes
+# with the same name.
 _PLATFORM_FAULTS = re.compile(
     "node (killed$|flaps|paused|joined|cut)|node's [ra]|crash point|clock |callback|codec"
     "|program un|step before|messages|one node|pub/sub|store|replica|lock server|installed newer"
@@ -82,6 +89,7 @@ _MIXED = 0.2  # share of worlds in which some nodes do not check in
 # These seeds have few faults, so that the master gets as far as its rare decisions.
 _RARE_DECISIONS = (19, 14)
 _RARE_DECISION_FAULTS = re.compile("messages|pub/sub|master res")
+# The times of the faults that aim at those decisions.
 _AIMED_S = {RARE_ARMED: 1.0, OLDER_AGENT: 1.0, RETIRED: 7.0}
 _ARMS_BAKES = 0.3  # share of platforms on which nodes fail at the decisions about a bake time
 
@@ -139,6 +147,8 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
     names, rng = [f"n{index}" for index in range(nodes)], child(seed, "liveness")
     older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _MIXED else ())
     config = replace(config, prepares=prepares, checks_in=checks_in, older=older)
+    # Without `checks_in`, a kept seed from before check-ins is replayed. Here and in `draw_plan`,
+    # it must get none of the features that were added later.
     config = replace(config, anonymous=checks_in and _is_among(seed, _ANONYMOUS))
     if _is_among(seed, _PLATFORMS):
         config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())

@@ -1,4 +1,11 @@
-"""Runs one simulation: a cluster is upgraded under faults, and must converge once they stop."""
+"""Runs one simulation: a cluster is upgraded under faults, and must converge once they stop.
+
+Theory of operation: a seed's main simulation upgrades a cluster under the faults of `seed_plan`.
+Then the faults end, an operator helps, and the cluster must converge (L1). Under so many faults,
+only the invariants can be checked, and not whether a rollout had the right outcome. So each seed
+also plays several stories with few faults, in worlds of their own. Finally, one moment of these
+runs is replayed, and an operator follows the advice from there.
+"""
 
 from __future__ import annotations
 
@@ -34,9 +41,12 @@ from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
 from peerupgrade.testing.shrink import shortest_failure
 
+# The time within which the cluster must converge after the faults have ended.
 HEAL_S = 60.0
-_ANONYMOUS_S = 20.0  # up to three raises wait for witnesses (R63)
-_ALONE_S = 8.0  # before operators help
+# The extra time on an anonymous store, where each of up to three raises waits six seconds (R63).
+_ANONYMOUS_S = 20.0
+# How long the cluster is left alone before an operator helps.
+_ALONE_S = 8.0
 _HELP_EVERY_S = 4.0
 
 
@@ -50,8 +60,8 @@ class SeedResult:
         fired: How often each fault happened.
         sprung: How often a node was made to fail at each crash point.
         exercised: How often each invariant could have broken.
-        followed: The blockers of each state from which advice was followed, with the one that gave
-            the advice, and the act.
+        followed: Each remedy that was followed, as the codes of all blockers at that time, the
+            source of the advice, and the act.
         digest: A hash of the final state and the log of events, which shows whether two runs were
             the same.
     """
@@ -87,7 +97,8 @@ def _scenario(rng: Random, coverage: Coverage, *, tracing: bool) -> Story:
     return ScenarioRun(draw_scenario(rng), rng, coverage, tracing=tracing)
 
 
-# The further stories, by the names of their random numbers. Every seed has one of the last three.
+# The further stories. Each key seeds the story's random generator, so it must not change, even
+# where it no longer fits the class. A seed plays only one of the last three stories.
 STORIES: dict[str, Callable[..., Story]] = {
     "release": _scenario,
     "series": Series,
@@ -97,7 +108,7 @@ STORIES: dict[str, Callable[..., Story]] = {
     "peers": PeerStory,
     "by hand": ByHand,
 }
-# These have operators of their own, so no moment of theirs is replayed to follow the advice.
+# These stories have operators of their own, so they are never replayed to follow the advice.
 _WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
     "awkward": Awkward,
     "formats": draw_story,
@@ -112,7 +123,7 @@ def _stories(seed: int) -> list[str]:
 
 
 def made_again(name: str, seed: int, *, tracing: bool = False) -> Story:
-    """Return a story of a seed, which counts for no coverage."""
+    """Create a seed's story again for a replay, which does not count towards the coverage."""
     return STORIES[name](child(seed, name), Coverage(), tracing=tracing)
 
 

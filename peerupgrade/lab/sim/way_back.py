@@ -1,7 +1,7 @@
 """Checks that the previous release can return while nothing has used the new version (S46).
 
 Theory of operation: a simulation keeps a copy of its store after each step of a raise. Afterwards,
-a copy becomes the store of a new world, which is as if all nodes had been killed at that moment.
+one of the copies becomes the store of a new world, as if all nodes had been killed at that moment.
 One node of the previous release starts there. If it is refused, an operator runs the one command
 that its error names. Then the node must serve.
 """
@@ -29,13 +29,17 @@ from peerupgrade.lab.sim.machines.observed import Observed, StoreServed
 from peerupgrade.lab.sim.redis_servers import SimStore
 from peerupgrade.lab.sim.world import World
 
-_TRIED = 3  # moments of each simulation
+# How many of the copies are tried in each simulation.
+_TRIED = 3
 _PATIENCE_S = 30.0
 
 
 @dataclass(slots=True)
 class WayBack:
-    """Watches a simulation beside its `checker`, and keeps the moments to return from."""
+    """Keeps copies of the store during raises, and tries the previous release on them.
+
+    It passes every event on to `checker`. `moments` has the copies, each with its time.
+    """
 
     checker: Checker
     moments: list[tuple[float, SimStore]] = field(default_factory=list)
@@ -65,13 +69,17 @@ def _is_unused(state: StoreState) -> bool:
     record = state.record
     if not has_formed(record) or record.floor == record.data:
         return False
+    # A rollout, a downgrade and a repartition are each undone by other commands.
     if record.rollout or record.downgrade or record.downgraded_from or record.repartition:
-        return False  # these have ways back of their own
+        return False
+    # Only the main store is copied, so the new world would lack the partitions.
     if not record.data_layout.is_own_store:
-        return False  # the copy lacks the partitions
+        return False
+    # Only the floor has risen. The new version is unused unless it has been on probation.
     if record.acting == record.data:
         return record.probation is None and record.withdrawn_revision < record.floor_revision
-    # Only an operator can know that a member without a lease is dead, and has used nothing.
+    # After a loss of writes, a migration may have run without a trace. And only an operator can
+    # know that a member without a lease is dead, and has not used the new version.
     if record.may_have_lost_hooks or not all(member.lease_ms for member in state.members.values()):
         return False
     used = [parse_version(name) for held in state.collections.values() for name in held.counts]

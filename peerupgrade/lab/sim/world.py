@@ -41,9 +41,11 @@ from peerupgrade.lab.sim.redis_servers import SimStore
 from peerupgrade.lab.sim.rejections import Rejections
 from peerupgrade.lab.sim.story import of_effect, outcome
 
-_PROGRAMS, _PROGRAMS_MIN = 0.6, 2  # share of nodes in programs; someone must convert data
+# The share of embedded nodes, and their minimum number. Only they can convert shared data.
+_PROGRAMS, _PROGRAMS_MIN = 0.6, 2
 _INSTALLS = 0.85  # share of nodes that install in a rollout
-_WORKERS = 3  # every third start of a container is a worker; a draw would change kept seeds
+# Every third start of a container is a server's worker. A random draw would change kept seeds.
+_WORKERS = 3
 _OBSERVES = 0.3  # share of observers on a platform
 _PROBE_S = (0.001, 0.1)
 
@@ -68,9 +70,10 @@ class World(Kernel):
         self.hook_rng = Random(self.rng.getrandbits(64))
         self.jobs = JobRunner(self)
         self.steps = StepRunner(self, Random(self.rng.getrandbits(64)))
+        # This generator was added later. Its draw is undone, so that the kept seeds do not change.
         drawn = self.rng.getstate()
         self.programs = ProgramRunner(self, Random(self.rng.getrandbits(64)))
-        self.rng.setstate(drawn)  # the seeds that are kept as tests must not change
+        self.rng.setstate(drawn)
 
     def add(self, name: str, version: int) -> Machine:
         """Add a machine with random traits and the release of this index, without starting it."""
@@ -194,7 +197,8 @@ class World(Kernel):
                 hooks = self.hooks_of(machine, effect.job)
                 HookRun(self, self.network, self.hook_rng, machine, effect, hooks).begin()
             case effects.StopHooks():
-                pass  # the worst that an application can do is to continue
+                # The hooks keep running, which is the worst that an application can do.
+                pass
             case effects.RunMasterJob():
                 self.jobs.begin(machine, effect.name, effect.epoch)
             case effects.StopMasterJob():
@@ -261,6 +265,8 @@ class World(Kernel):
         if machine.callback_fails > 0 or (machine.refuses_older and is_older):
             machine.callback_fails = max(0, machine.callback_fails - 1)
             result, switched_to = inputs.SwitchFailed(effect.attempt, "the callback failed"), ""
+        # A switch without a previous version is the first after a start. It does not repair an
+        # earlier switch that has failed, so it counts only if the program has never switched (R44).
         if effect.previous is not None or (machine.switched_to is None and switched_to):
             machine.switched_to = switched_to
         took_s = self.rng.uniform(0.0, 0.02) + machine.callback_hangs_s
@@ -318,7 +324,8 @@ class World(Kernel):
         for orchestrator in self.orchestrators.values():
             orchestrator.alive = False
         self.bad_release = None
-        # Only conversions, not new writes, may now change the other documents.
+        # The programs now write only one key. The other documents can then reach the new format
+        # only by a conversion, so a conversion that misses them is noticed.
         self.application.keys = 1
         for store in (self.store, *self.partitions):
             store.replica_up, store.full = True, False
@@ -326,6 +333,7 @@ class World(Kernel):
                 store.restart()
         for server in self.locks:
             server.up = True
+        # Remove the second machines of a name, which `faults/node_faults.py` marks with "*".
         for key in [key for key in self.machines if "*" in key]:
             gone = self.machines.pop(key)
             self.kill(gone)

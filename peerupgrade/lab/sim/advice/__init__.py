@@ -1,1 +1,1 @@
-"""An operator who knows nothing but the printed advice, and the checks of where that leads."""
+"""An operator who knows only the printed advice, and the checks of where that advice leads."""

@@ -1,9 +1,10 @@
-"""Follows advice from a moment of any story, and checks where it leads (S64-S67).
+"""Follows the cluster's advice from a moment of any story, and checks the outcome (S64-S67).
 
-Theory of operation: while the stories of a seed play, `Moments` notes when `why` gives advice that
-it has not given before. One of those moments is drawn, and its story is played again up to there.
-Then the faults end, except that a host which is down may be gone for good. The operator may try a
-command of their own, takes any one of the ways that are printed, and from then on always the first.
+Theory of operation: while the stories of a seed play, `Moments` notes each time at which `why`
+gives advice that it has not given before. One of those moments is drawn, and its story is replayed
+up to that time. Then the faults end, except that a host which is down may be gone for good. The
+operator may first try a command that nobody has advised. They then follow any one of the printed
+remedies, and from then on always the first.
 """
 
 from __future__ import annotations
@@ -42,14 +43,17 @@ from peerupgrade.lab.sim.machines.observed import Observed, StepBegins
 from peerupgrade.lab.sim.world import World
 
 _LOOK_S = 4.0
-_PATIENCE_S = 1500.0  # longer than the time limit of a step, twice
-_WELL_S = 16.0  # by then, a release that fails only later has done so
+# More than twice the default time limit of a step, so that two steps can time out in a row.
+_PATIENCE_S = 1500.0
+# The cluster must stay well for this long, because some releases fail only after up to 12 seconds.
+_WELL_S = 16.0
+# The headlines of `peerupgrade status` which say that no operator is needed (R81).
 _CALM = ("All is well", "In progress")
 _BY = "operator"
 
 
 class Story(Protocol):
-    """Something that happens in a world of its own, in the same way each time it is made."""
+    """A sequence of events in a world of its own, which is the same for the same seed."""
 
     @property
     def world(self) -> World: ...  # noqa: D102
@@ -62,12 +66,15 @@ class _Reached(Exception):  # noqa: N818 - it is no error
 
 @dataclass(slots=True)
 class Moments:
-    """The first moment of each different advice, with the function that makes its story."""
+    """Records when each distinct advice first appeared, and how to recreate its story."""
 
     _found: dict[object, tuple[Callable[[], Story], float]] = field(default_factory=dict)
 
     def watch(self, make: Callable[[], Story], story: Story) -> None:
-        """Look at a story every few seconds. That does not change its course."""
+        """Read a story's advice every few seconds, without changing the course of the story.
+
+        `make` must create the same story again, for a later replay.
+        """
         operator, agenda = Operator(story.world), story.world.agenda
 
         def look() -> None:
@@ -94,23 +101,34 @@ class Moments:
 
 
 class Following:
-    """One operator's way from a moment of a story to its end.
+    """An operator who follows the advice, from a moment of a story until the cluster is well.
 
     Attributes:
-        pairs: Each state that was met, as its blockers, with the way that was followed from it.
+        pairs: Each remedy that was followed, as the codes of all blockers at that time, the source
+            of the advice, and the act.
     """
 
     def __init__(self, world: World, rng: Random, coverage: Coverage) -> None:
         self.world, self._rng, self._coverage = world, rng, coverage
         self.pairs: set[tuple[str, str, str]] = set()
         self._operator = Operator(world, is_patient=True)
-        self._blamed = ""  # the advice that is responsible for what happens now
-        self._blamed_rollout: str | None = None  # a fault may still start another one
-        self._condemned: set[int] = set()  # the releases that were known to be bad at that time
-        self._wanted: set[int] = set()  # the release of the operator's own, refused rollback
+        # The remedy that was followed last, which is blamed for any harm from now on.
+        self._blamed = ""
+        # The rollout that ran after that remedy. A pending fault may still start another rollout,
+        # whose steps are not the fault of the advice.
+        self._blamed_rollout: str | None = None
+        # The releases that were known to be bad when that remedy was followed.
+        self._condemned: set[int] = set()
+        # The target of a downgrade that the operator has asked for and that was refused. The advice
+        # of that refusal may install the target even if it is bad.
+        self._wanted: set[int] = set()
 
     def play(self) -> None:
-        """Follow the advice; raise `ViolationError` if it is refused, harmful, vain or false."""
+        """Follow the advice until the cluster is well.
+
+        Raise `ViolationError` if advice is refused (S64), leads nowhere (S65) or does harm (S66),
+        or if a screen is wrongly reassuring (S67).
+        """
         world, operator, rng = self.world, self._operator, self._rng
         world.observe = self._observe
         world.end_faults()
@@ -119,7 +137,8 @@ class Following:
             world.feed(machine, SetAway(False))
         dead = [machine for machine in world.machines.values() if machine.node is None]
         world.narrate("the operator arrives")
-        is_needed = not is_formed(operator.state())  # a new cluster waits for every machine
+        # A cluster that has not formed yet may wait for every machine, so none can be removed.
+        is_needed = not is_formed(operator.state())
         if dead and not is_needed and len(world.machines) > 1 and rng.random() < 0.5:
             world.narrate(f"{world.machines.pop(rng.choice(dead).name).name} is gone for good")
         self._coverage.note("S65")
@@ -138,6 +157,7 @@ class Following:
             report = operator.why()
             headline = operator.headline(report)
             self._check_calm(report, headline)
+            # When half of the time is used up, the operator stops sitting out planned waits.
             operator.is_patient = world.agenda.now_s < end_s - _PATIENCE_S / 2
             has_acted = self._follow_first(report)
             well_s = 0.0 if has_acted or not self._is_over(report) else well_s + _LOOK_S
@@ -163,6 +183,7 @@ class Following:
                 EndBake(_BY),
             )
         )
+        # These commands are about rollouts, which containers on a platform do not use.
         if world.config.bake_s:
             return None
         try:
@@ -178,7 +199,7 @@ class Following:
         return None
 
     def _follow_first(self, report: ClusterReport) -> bool:
-        """Follow the first advice that is more than waiting; return whether there is any."""
+        """Follow the first remedy that asks for more than waiting; return False if none does."""
         for advice in self._operator.advice(report):
             if way := self._operator.first_way(advice):
                 self._follow(report, advice, way)
@@ -194,8 +215,9 @@ class Following:
         self._coverage.note("S64")
         self._blamed, self._condemned = f"`{way.act}` for {advice.source}", self._known_bad()
         self._condemned, self._wanted = self._condemned - self._wanted, set()
+        # The next turn begins with or without a bake time, so this remedy does not cause it.
         if way.act == Act.CHANGE and way.arguments[0] == "--bake":
-            self._condemned = set()  # the next turn begins with or without a bake time
+            self._condemned = set()
         if self._condemned:
             self._coverage.note("S66")
         serving = self._serving()
@@ -214,7 +236,7 @@ class Following:
         return list(filter(self.world.serves, self.world.machines.values()))
 
     def _failing(self) -> list[Machine]:
-        """Return the machines whose program fails, as far as the cluster knows that."""
+        """Return the serving members whose program fails, and which have reported that."""
         world, members = self.world, self.world.store.state.members
         return [
             machine
@@ -227,8 +249,10 @@ class Following:
         ]
 
     def _known_bad(self) -> set[int]:
+        """Return the releases that are known to fail, or that were rejected."""
         world = self.world
-        failing = filter(_is_reported, world.store.state.members.values())  # also if dead by now
+        # A member's report still counts if the member has died since.
+        failing = filter(_is_reported, world.store.state.members.values())
         indexes = (
             world.versions.index(one.installed)
             for one in failing
@@ -242,6 +266,7 @@ class Following:
         return record.rollout_id if record is not None else None
 
     def _observe(self, _: Kernel, what: Observed) -> None:
+        """Check each drain in the rollout that the last remedy has started or continued (S66)."""
         if not isinstance(what, StepBegins) or self._rollout_id() != (self._blamed_rollout or ""):
             return
         world, machine, progress = self.world, what.machine, what.order.progress
@@ -258,32 +283,37 @@ class Following:
             require(f"S66: {self._blamed} puts {version} on {machine.name}, which has worked")
 
     def _check_last(self, machine: Machine) -> None:
-        """Judge the loss of the last host that serves. Its release may break the others."""
+        """Check that the advice has not needlessly taken down the last host that serves (S66)."""
         world, rollout = self.world, self.world.rollout
+        # A budget is no excuse if the advice itself has just changed the rollout's options.
         budget = rollout.strategy.budget if rollout and Act.CHANGE not in self._blamed else 0
-        # The operator's own budget may allow it.
+        # The operator may have chosen a budget that lets all remaining hosts go down together.
         is_chosen = rollout and (len(rollout.turns) > 1 or budget >= len(world.store.state.members))
         lost = {one.name for one in (machine, *self._failing())}
+        # The advice is not to blame if another host has failed without the cluster knowing.
         if any(map(self._seems_to_serve, world.store.state.members.keys() - lost)):
             return
+        # A single node cannot be upgraded without an outage. A host with a bad release may be what
+        # breaks the others, so stopping it can be the repair.
         if len(world.store.state.members) > 1 and not (is_chosen or world.is_bad(machine.version)):
             require(f"S66: {self._blamed} takes down {machine.name}, the last host that serves")
 
     def _seems_to_serve(self, name: str) -> bool:
-        """True if nothing has shown the cluster yet that a host has failed or died."""
+        """True if the cluster has no evidence yet that a host has failed or died."""
         state = self.world.store.state
         member = state.members[name]
         is_down = self._operator.why().liveness.of(member.id) is Verdict.DOWN
         return not is_down and condition_of(state.record, member) is MemberCondition.SERVING
 
     def _check_calm(self, report: ClusterReport, headline: str) -> None:
-        """Check that a calm screen hides no errors, and no need for an operator."""
+        """Check that a reassuring screen hides no errors, and no need for an operator (S67)."""
         members = self.world.store.state.members
         is_calm = headline.startswith(_CALM)
         calming = headline if is_calm else "no action needed"
         is_calm |= any(one.ways[0] == NO_ACTION for one in report.blockers)
         if is_calm:
             self._coverage.note("S67")
+        # A drained host has no clients, so its failure does not contradict the screen.
         hidden = [
             f"clients get errors from {machine.name}"
             for machine in (self._failing() if is_calm else ())
@@ -299,7 +329,7 @@ class Following:
             require(f"S67: the screen says {calming!r}, although {hidden[0]}")
 
     def _is_over(self, report: ClusterReport) -> bool:
-        """True if nothing is left to do, and every living host has one release."""
+        """True if no blocker is left, and all living hosts serve with the same release."""
         world = self.world
         members = world.store.state.members
         living = [one for one in world.machines.values() if one.node and one.name in members]
@@ -307,11 +337,16 @@ class Following:
         return is_even and not report.blockers and all(map(world.may_serve, living))
 
     def _visible_release(self, machine: Machine) -> Version:
-        """An embedded node cannot see the release on its disk if its restart was interrupted."""
+        """Return a machine's release as far as its node can know it.
+
+        An embedded node knows only the release that it runs. If its restart was interrupted, the
+        disk may have another one.
+        """
         if machine.has_program:
             return machine.membership.config.installed
         return self.world.versions[machine.version]
 
 
 def _is_reported(member: Member) -> bool:
+    """True if a member has told the store that its program fails."""
     return is_unhealthy(member) or fails_requests(member) or has_failed_verify(member)

@@ -1,8 +1,9 @@
-"""A simulated operator who reads the screens, and does literally what a way on says.
+"""A simulated operator who reads the screens, and does literally what a remedy says.
 
-The operator never looks at a blocker's code. Beyond the ways, they know only what a person at the
-machines can see: whether a host is gone, whether its fault can be repaired, and whether a release
-works. That decides whether a way's condition holds, and whether an act is possible at all.
+The operator never looks at a blocker's code. Apart from the remedies (`Way`), they know only what a
+person at the machines can see: whether a host is gone, whether its fault can be repaired, and
+whether a release works. Those facts decide whether a remedy's condition holds, and whether the
+remedy can be carried out at all.
 """
 
 from __future__ import annotations
@@ -52,12 +53,19 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.world import World
 
 _BY = "operator"
+# How long the operator waits between two parts of a remedy, such as a repair and a resume.
 _REPAIR_S = 30.0
 
 
 @dataclass(frozen=True, slots=True)
 class Advice:
-    """The ways on from one blocker or refusal, whose code or rule is `source`."""
+    """The remedies of one blocker or refusal.
+
+    Attributes:
+        source: The code of the blocker, or the rule of the refusal.
+        is_planned: Whether the blocker is a planned wait, being neither urgent nor work in
+            progress.
+    """
 
     source: str
     ways: Ways
@@ -66,7 +74,10 @@ class Advice:
 
 @dataclass(slots=True)
 class Operator:
-    """The operator of one simulated cluster. A patient one sits out planned waits."""
+    """The operator of one simulated cluster.
+
+    With `is_patient`, the operator sits out planned waits instead of trying the next remedy.
+    """
 
     world: World
     is_patient: bool = False
@@ -74,7 +85,7 @@ class Operator:
     # --- reading ----------------------------------------------------------------------------------
 
     def state(self, *, all_hooks: bool = False) -> Snapshot:
-        """Return what the store has, or had last, without leaving a trace in the simulation."""
+        """Return the store's contents, even if it is down, without affecting the simulation."""
         world, now_s = self.world, self.world.agenda.now_s
 
         def answer(question: Question) -> Reply:
@@ -89,14 +100,15 @@ class Operator:
         return reply.snapshot
 
     def why(self) -> ClusterReport:
-        """Ask a running node, if there is one, what `peerupgrade why` asks."""
+        """Return the report of `peerupgrade why`, as a running node would give it, if one runs."""
         world, seen = self.world, self.state()
         own, evidence = for_visitor([no_master("", None, 0)], seen), NO_EVIDENCE
         if not world.store.up:
             own = [store_unreachable("", "", 0)]
         running = list(filter(_answers, world.machines.values()))
         if seen.record and not all(member.check_in_ms for member in seen.members.values()):
-            # Only the master is sure to miss a member whose old peerupgrade does not check in.
+            # A member with an old peerupgrade does not check in. Only the master is sure to notice
+            # that such a member is missing, so ask the master.
             running = [one for one in running if one.name == seen.record.master] or running
         asked = next(iter(running), None)
         if asked is not None and asked.node is not None:
@@ -118,7 +130,9 @@ class Operator:
         blockers = sorted(report.blockers, key=lambda one: (not one.is_urgent, one.in_progress))
         if report.live and report.snapshot is not None:
             blockers += other_failures(report.snapshot, report.liveness, report.blockers)
-        offers = Offers(self.state())  # a node's error cannot know that the store restarts later
+        # A node's error is as old as its refusal. The store may have restarted since, so follow the
+        # error only if its first remedy would still be accepted.
+        offers = Offers(self.state())
         errors = filter(None, map(_error_of, self.world.machines.values()))
         refusals = [one for one in errors if self.world.store.up and offers.of(one.ways[:1])]
         return [
@@ -130,7 +144,10 @@ class Operator:
         ]
 
     def first_way(self, advice: Advice) -> Way | None:
-        """Return the best way that is possible; None if the advice only refers to other advice."""
+        """Return the best remedy that can be carried out, or None.
+
+        Remedies after a reference to other advice, such as "ask `why`", are not considered.
+        """
         for way in takewhile(lambda way: way not in (ASK_WHY, SEE_OTHERS), advice.ways):
             is_too_long = way.act == Act.WAIT and advice.is_planned and not self.is_patient
             if self.can(way) and not is_too_long:
@@ -138,7 +155,11 @@ class Operator:
         return None
 
     def can(self, way: Way) -> bool:
-        """True if the condition of a way holds, and it is more than a look, and possible."""
+        """True if a remedy's condition holds, and the operator can carry the remedy out.
+
+        Remedies that only tell the operator to look at something never count, because they change
+        nothing.
+        """
         world, machines = self.world, self._machines(way)
         if not self._holds(way):
             return False
@@ -147,13 +168,18 @@ class Operator:
         if way.act in (Act.START, Act.INSTALL):
             return bool(machines) and (way.act == Act.START or bool(self._release(way)))
         if way.act == Act.FIX:
+            # A repair that names no node is about the store, which can always be restarted.
             return world.is_repairable(machines) or not (way.nodes or world.store.up)
         if way.act == Act.ROLL_OUT:
             return bool(self._release(way))
         return way.act not in (Act.LOOK, Act.INSPECT_DATA)
 
     def _holds(self, way: Way) -> bool:
-        """Check a way's condition. "If it lasts" never holds: the screen must change by itself."""
+        """True if a remedy's condition holds in the simulated world.
+
+        "If it lasts" never holds, because the screen must change by itself if a wait lasts too
+        long.
+        """
         world = self.world
         match way.condition:
             case If.GONE | If.STOPPED | If.REPLACED:
@@ -182,7 +208,7 @@ class Operator:
                 return way.condition not in (If.LASTS, If.OBSOLETE)
 
     def _machines(self, way: Way) -> list[Machine]:
-        """Return the machines that a way is about, as far as they exist."""
+        """Return the machines that a remedy is about, as far as they still exist."""
         names: Iterable[str] = way.nodes or self.world.machines
         if way.act == Act.INSTALL and not way.nodes:
             names = self.world.store.state.members or names
@@ -200,6 +226,7 @@ class Operator:
         return not (membership.registered and membership.incarnation == member.incarnation)
 
     def _trusts_newest(self) -> bool:
+        """True if the newest release that is installed or rolled out is not bad or rejected."""
         world, record = self.world, self.world.store.state.record
         newest = max(machine.version for machine in world.machines.values())
         if record is not None and record.rollout is not None and not record.rollout.task:
@@ -208,15 +235,16 @@ class Operator:
         return not (is_rejected or world.is_bad(newest))
 
     def _release(self, way: Way) -> str:
-        """Return the release that a way names, or the next one that works; "" if there is none."""
+        """Return the release that a remedy names, or the next one that works; "" if none does."""
         world, record = self.world, self.world.store.state.record
         if way.arguments[0] != A_WORKING_RELEASE:
             return way.arguments[0]
         newest = max(machine.version for machine in world.machines.values())
         for release, version in list(enumerate(world.versions))[newest + 1 :]:
             unsupported = world.versions[: world.versions.index(world.lowest_supported(release))]
+            # Neither this release nor a later one supports the acting version.
             if world.acting in unsupported:
-                break  # it would not work in this cluster
+                break
             if not (world.is_bad(release) or (record and is_rejected_release(record, version))):
                 return version.text
         return ""
@@ -224,7 +252,10 @@ class Operator:
     # --- acting -----------------------------------------------------------------------------------
 
     def follow(self, source: str, way: Way, *, has_waited: bool = False) -> None:
-        """Do what a way says; raise `ViolationError` if an advised command is refused."""
+        """Carry out a remedy and its further parts; raise `ViolationError` if one is refused.
+
+        `has_waited` says that this remedy is the part that follows a wait.
+        """
         if way.act != Act.WAIT:
             self.world.narrate(
                 f"the operator follows {source}: {way.act} {way.nodes} {way.arguments}"
@@ -237,13 +268,17 @@ class Operator:
                 return  # its aim was reached during the wait
             require(f"S64: {source} advises `{way.act}`, which is refused: {error.message}")
         for before, following in pairwise((way, *way.then)):
+            # If the situation has changed during a wait, the remaining parts are outdated. A person
+            # would read the screen again instead of carrying them out.
             if before.act == Act.WAIT and not self._awaits_end():
                 return
             if before.act == Act.WAIT and self._was_overtaken(seen):
-                return  # a person reads the screen again
+                return
             if before.act == Act.WAIT and self._was_released(seen, way):
                 return
-            if following.act == Act.RESUME:  # a person sees to it that the repair has worked
+            # A person lets a repair take effect before resuming, and does not resume if the rollout
+            # has meanwhile paused for another reason.
+            if following.act == Act.RESUME:
                 self.world.run_for(_REPAIR_S)
             if following.act != Act.RESUME or self._pause() == pause:
                 self.follow(source, following, has_waited=before.act == Act.WAIT)
@@ -252,7 +287,7 @@ class Operator:
         return rollout.pause if (rollout := self.world.rollout) else None
 
     def _awaits_end(self) -> bool:
-        """Wait a while, and return whether the rollout has ended, or else needs more advice."""
+        """Wait for a while, and return whether the rollout has ended."""
         self.world.run_for(_REPAIR_S)
         return self.world.rollout is None
 
@@ -269,11 +304,12 @@ class Operator:
         return bool(older) and not any(name in now.members for name in older)
 
     def _was_released(self, seen: Snapshot, way: Way) -> bool:
-        """True if the version has risen because somebody else has released a hold without end."""
+        """True if the version has risen because somebody else has released an indefinite hold."""
         now = self.state()
         if not (is_formed(seen) and is_formed(now)) or now.record.acting <= seen.record.acting:
             return False
         hold = seen.record.hold
+        # The advice could have foreseen the end of a hold that ends by itself.
         if hold is None or hold.until_ms or hold.release is not None:
             return False
         return now.record.hold is None and all(one.act != Act.RELEASE for one in (way, *way.then))
@@ -301,6 +337,7 @@ class Operator:
                 self._ask(request)
 
     def _do_outside(self, way: Way, machines: list[Machine]) -> None:
+        """Carry out a remedy that is no command of peerupgrade, such as a repair or a start."""
         world = self.world
         if way.act == Act.FIX and not (way.nodes or world.store.up):
             world.store.restart()
@@ -321,7 +358,7 @@ class Operator:
                 world.restart(machine)
 
     def _requests(self, way: Way) -> list[requests.Request]:
-        """Return the requests of a command on which only the store decides."""
+        """Return the store requests for a command that only the store checks."""
         members, is_confirmed = self.world.store.state.members, "--confirm-stopped" in way.arguments
         if way.act == Act.EXCLUDE:
             gone = (members[name] for name in way.nodes if name in members and self._is_gone(name))
@@ -355,6 +392,7 @@ class Operator:
 
 
 def _answers(machine: Machine) -> bool:
+    """True if a machine's node would answer `why`. A real node exits when it is refused."""
     return machine.node is not None and machine.node.membership.refusal is None
 
 

@@ -1,6 +1,15 @@
 """Checks the invariants after every event of a simulation.
 
 Names such as S7 and R18 are the invariants and rules in the guide's guarantees.md.
+
+Theory of operation: the world reports every event to `Checker.observe`. The checker remembers what
+the nodes and the store may have forgotten, and passes those facts to the functions in
+`lab/invariants.py`. Checks with a larger state of their own are in the other modules of this
+folder.
+
+Most conditions here are exemptions. After the store has lost writes, some invariants cannot hold
+for a while, and the guide lists those limits. Each exemption should be as narrow as its limit,
+because a wider one would hide bugs.
 """
 
 from __future__ import annotations
@@ -50,10 +59,12 @@ class Checker:
     Attributes:
         raises: How often the acting version has risen.
         epochs: The token of each elected master, by generation and epoch.
-        counted_on: The generations and epochs of an abandoned primary to which S4 does not apply.
+        counted_on: The generations and epochs that an old primary has assigned while an anonymous
+            store was split in two. S4 does not apply to them.
         commits: The cluster id, master's term and sequence number of each decision that was stored.
         operated: For each node, the `acting_order` at which it last operated.
-        operated_since_loss: The nodes that have served since the store last lost writes.
+        operated_since_loss: The nodes that have served since the store last lost writes, each with
+            the generation of the cluster in which it served.
         completed: The upgrades that were declared complete.
         partitions_lost: True once a server with a part of the shared data may have lost writes.
     """
@@ -71,12 +82,12 @@ class Checker:
     counted_on: set[tuple[str, int]] = field(default_factory=set)
     commits: set[tuple[str, int, int]] = field(default_factory=set)
     operated: dict[str, invariants.ActingOrder] = field(default_factory=dict)
-    operated_since_loss: dict[str, str] = field(default_factory=dict)  # in which generation
+    operated_since_loss: dict[str, str] = field(default_factory=dict)
     completed: set[str] = field(default_factory=set)
     partitions_lost: bool = False
-    # Some node is exempt from checks, because the store forgot it and it cannot know that.
+    # Whether the latest check has exempted a node that cannot know yet that it was dropped.
     _exempts: bool = False
-    # What was last seen of each process.
+    # The configuration, versions and identity that each process last had, by `id` of its core.
     _seen: dict[int, tuple[NodeConfig, object]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -95,14 +106,18 @@ class Checker:
         """Raise `ViolationError` if an invariant does not hold after an event."""
         match what:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
+                # A paused node may still switch after a copy of its machine has replaced it. It
+                # learns of the replacement as soon as it runs again.
                 if not _is_replaced(world, machine, world.store.state.members.get(machine.name)):
-                    self._operates(machine, version)  # else it notices as soon as it is not paused
+                    self._operates(machine, version)
             case observed.EffectEmitted(machine, Emit(EventName.UNCONFIRMED)):
                 self._runs_unconfirmed(world, machine)
             case observed.InputHandled(Machine(node=NodeCore() as node) as machine) if (
                 node.membership.is_program_kept
                 and node.membership.is_out_of_service
-                and node.membership.switch.has_operated  # no program outlives its start here
+                # A simulated program dies with its node, so a node that has not operated since its
+                # start has no program to keep.
+                and node.membership.switch.has_operated
             ):
                 self._keeps_program(world, machine)
             case observed.NodeStarted(machine) if machine.name in self.operated:
@@ -134,14 +149,16 @@ class Checker:
         reachable = [node for node in everyone if not self.registrations.is_cut_off(world, node)]
         excluded = self.registrations.must_not_operate(world.agenda.now_s)
         self._exempts = len(reachable) < len(everyone) or excluded != self.registrations.excluded
-        # These run an older release than the store knows of.
+        # If an older release was installed behind the store's back, the cluster cannot take that
+        # release into account before the node has reported it.
         older = (one for one in world.machines.values() if one.older_unreported and one.node)
         unreported = {machine.membership.persisted_state.token for machine in older}
         reported = [node for node in reachable if node.start[0] not in unreported]
         record = store.verified_record
         check_moment(record, everyone, reachable, reported, excluded)
-        # A single server that forgets acknowledged writes forgets shared data, too. A replica does
-        # not: a data version counts only once the replica has all that was converted (R18).
+        # A single server that forgets acknowledged writes forgets conversions, too, so old formats
+        # can return. With a replica they cannot, because a data version counts only once the
+        # replica has all converted documents (R18).
         lasting = store.with_replica or not (self.store_lost or self.partitions_lost)
         data = record.data if record is not None else None
         require(*self.documents.problems(world.data_stores, data, reachable, lasting=lasting))
@@ -152,8 +169,9 @@ class Checker:
 
     def _may_matter(self, what: observed.Observed) -> bool:
         """True if an event may have changed something that cluster-wide invariants depend on."""
+        # An exemption ends when enough time has passed, so any event may end it.
         if self._exempts:
-            return True  # the exemption ends by the clock
+            return True
         match what:
             case observed.InputHandled(Machine(node=NodeCore() as node)):
                 return self._has_changed(node)
@@ -180,8 +198,10 @@ class Checker:
         known = self.operated.get(machine.name)
         generation = machine.disk.record.generation if machine.disk.record else ""
         is_known_here = self.operated_since_loss.get(machine.name) == generation
+        # If both the disk and the store have lost the node's last version, nothing can keep the
+        # node from falling back.
         if machine.disk_lost and self.store_lost and not is_known_here:
-            known = None  # neither its disk nor the store can know
+            known = None
         machine.disk_lost = False
         self.operated[machine.name] = check_operating(
             machine.name, version, machine.disk, known, store_lost=self.store_lost
@@ -195,6 +215,7 @@ class Checker:
             self.coverage.note("S28")
 
     def _runs_unconfirmed(self, world: Kernel, machine: Machine) -> None:
+        """Check a program that runs before the store has readmitted its node (S31)."""
         membership, record = machine.membership, world.store.verified_record
         is_known = machine in self.registrations.known_machines(world)
         require(
@@ -208,6 +229,7 @@ class Checker:
         self.coverage.note("S31")
 
     def _keeps_program(self, world: Kernel, machine: Machine) -> None:
+        """Check a program that keeps running during the upgrade of its node (S34)."""
         record, operated = world.store.verified_record, self.operated.get(machine.name)
         is_known = machine in self.registrations.known_machines(world)
         if is_known and operated is not None and record is not None:
@@ -268,18 +290,20 @@ class Checker:
                 pass
 
     def _claimed(self, world: Kernel, store: SimStore, epoch: int, token: str) -> None:
+        """Check that a new master's epoch has not been assigned before (S4)."""
         assert store.state.record is not None
         generation = store.state.record.generation
         now_ms = store.now_ms(world.agenda.now_s)
         by_clock = max(now_ms - store.state.record.created_at_ms, epoch_by_clock(now_ms))
         # An anonymous store cannot notice that it is split in two. While its epochs are ahead of
-        # its clock, both servers count on from the same one, which the guide names as a limit.
+        # its clock, both servers continue from the same epoch. The guide lists this limit.
         if store is not world.store and store.is_anonymous and epoch > by_clock:
             self.counted_on.add((generation, epoch))
         else:
             require(invariants.epoch_given_once(self.epochs, generation, epoch, token))
             self.epochs[generation, epoch] = token
-        if store is world.store:  # an abandoned primary may give higher ones
+        # The old primary of a split store may assign higher epochs, but they fence nobody here.
+        if store is world.store:
             self.hooks.newest_epoch = epoch
         for machine in world.machines.values():
             node = machine.node
@@ -330,6 +354,7 @@ class Checker:
             if master is None or master.epoch != record.epoch:
                 continue
             now_ms = master.known.now_ms(world.clock_s(machine))
+            # A decision from just before the freeze may be committed just after the freeze began.
             if before.freeze_at(now_ms - _DECIDED_WITHIN_MS) is not None:
                 self.coverage.note("S26")
                 members = store.state.members
@@ -341,7 +366,8 @@ class Checker:
         store, before = served.store, served.before
         match kind:
             case DecisionKind.FORMED:
-                self.documents.writes_lost(world.data_stores)  # of a cluster that is gone
+                # The writes that were expected so far belong to a cluster that is gone.
+                self.documents.writes_lost(world.data_stores)
             case DecisionKind.FLOOR:
                 self.hooks.floor_raised(store)
                 if any(map(world.is_unreachable, self.registrations.known_machines(world))):
@@ -355,7 +381,7 @@ class Checker:
                     invariants.programs_are_healthy(record.acting, store.state.members.values()),
                     invariants.last_node_is_judged(before, store.state.members),
                 )
-            case DecisionKind.VERIFIED if store is world.store:  # not a primary that was replaced
+            case DecisionKind.VERIFIED if store is world.store:
                 self.holds.store_verified(world)
                 self.registrations.store_verified(world.agenda.now_s)
                 self._check_layout(world, record)
@@ -377,6 +403,7 @@ class Checker:
             member, known = store.state.members.get(machine.name), machine.disk.record
             if machine.node is None or not machine.node.config.has_lasting_switches:
                 continue
+            # Skip a machine that is not the registered member, or whose program has never switched.
             if member is None or member.token != machine.disk.token or machine.switched_to is None:
                 continue
             knows_it = known is not None and known.raised_revision == record.raised_revision
@@ -394,13 +421,15 @@ class Checker:
         running, stopped = {}, {}
         for machine in self.registrations.known_machines(world):
             member = store.state.members.get(machine.name)
+            # The cluster cannot wait for an older release that it has not been told about.
             if machine.older_unreported:
                 continue
             if machine.node is None:
                 if not _is_replaced(world, machine, member):
                     stopped[machine.name] = world.versions[machine.version]
                 continue
-            membership = machine.membership  # a start that has not been admitted is unknown
+            membership = machine.membership
+            # A process that has not been admitted yet is no member, so a raise may pass it.
             if member is None or membership.incarnation == member.incarnation:
                 running[machine.name] = membership.config.installed
         require(
@@ -442,7 +471,9 @@ class Checker:
         if record is None or record.acting is None:
             return
         is_other = record.generation != world.generation
-        if is_other:  # a limit that the guide states among the guarantees
+        # After two wipes, the partitions can hold documents of another cluster in formats that this
+        # cluster cannot read. The guide lists this limit.
+        if is_other:
             formats = self.documents.formats(world.data_stores)
             self.documents.foreign = {format_ for format_ in formats if format_ > record.acting}
         if is_other or (before is not None and record.layouts != before.layouts):
@@ -461,7 +492,9 @@ class Checker:
                 require(invariants.layout_is_kept(record, membership.persisted_state.record))
         if record.layout:
             self.coverage.note("S29")
-        if record.layouts != world.layouts or self.documents.disputed:  # everyone has lost it
+        # If the store and all members have lost a change of the layout, the verified layout is the
+        # valid one, and only the documents on its servers can be expected.
+        if record.layouts != world.layouts or self.documents.disputed:
             world.layouts = record.layouts
             self.documents.writes_lost(world.data_stores)
             self.documents.disputed = False

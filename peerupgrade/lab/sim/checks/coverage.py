@@ -240,7 +240,7 @@ INVARIANTS: Mapping[str, str] = {
     ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
-# The rule that kept a node out, and the invariant that would have broken without it.
+# For each rule by which the store refuses a request, the invariant that the rule protects.
 _BY_RULE: Mapping[str, str] = {
     Rule.BUDGET_SPENT: "S15",
     Rule.INSTALLED_BELOW_ACTING: "S1",
@@ -263,7 +263,7 @@ class Coverage:
         self.exercised[_NAMES[invariant]] += 1
 
     def note_refusal(self, request: Request, reply: Reply) -> None:
-        """Count an invariant as put to the test if the store refused a request that violates it."""
+        """Count an invariant as exercised if the store refused a request that would break it."""
         if isinstance(request, Admit) and isinstance(reply, Refused):
             record = reply.view.record
             if record is not None and record.data is not None and request.lowest > record.data:

@@ -66,7 +66,8 @@ class DocumentCheck:
                     self.written.setdefault(key, [None]).append(number)
                 return None
             case Write(), Stale():
-                return "S9"  # else it would leave a document that the conversion has passed
+                # If accepted, this write would have left an old format behind the conversion.
+                return "S9"
             case Convert(results=done), Share() | NoShare() if done:
                 return "S11"
             case _:
@@ -89,6 +90,7 @@ class DocumentCheck:
             reading.began = (self.losses, len(written))
             return None
         losses, number = reading.began
+        # If writes were lost during the read, or the layout is disputed, any value is possible.
         if losses != self.losses or self.disputed:
             return None
         return invariants.newest_is_read(reading.key, reading.found, written[number - 1 :])
@@ -138,7 +140,7 @@ class DocumentCheck:
 
 def _documents(stores: Sequence[SimStore]) -> Mapping[str, StoredDocument]:
     collections = [store.state.collections.get(COLLECTION) for store in stores]
-    # Newer layouts come later, and know which documents were deleted.
+    # The servers of the newer layout come last, so their documents and deletions win.
     known = {
         key: document
         for collection in collections
@@ -149,4 +151,5 @@ def _documents(stores: Sequence[SimStore]) -> Mapping[str, StoredDocument]:
 
 
 def _number(document: StoredDocument) -> int:
+    """Return the unique number of the write that has produced a document."""
     return int(document.payload.split()[0])

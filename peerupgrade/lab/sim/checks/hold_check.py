@@ -17,11 +17,10 @@ from peerupgrade.lab.sim.redis_servers import SimStore
 
 @dataclass(slots=True)
 class HoldCheck:
-    """Remembers a hold.
+    """Remembers the hold that the store has acknowledged, even if the store loses it.
 
-    Once the store has acknowledged a hold, it is remembered here even if the store loses it, so
-    that the checker can notice a rise that the hold forbids. `generation` is the id of the cluster
-    to which the hold belongs.
+    That lets the checker notice a raise which the hold forbids. `generation` is the id of the
+    cluster to which the hold belongs.
     """
 
     coverage: Coverage
@@ -41,7 +40,8 @@ class HoldCheck:
                 if record.acting and lowest and lowest > record.acting:
                     self.coverage.note("S12")
         elif record is not None and record.hold is None:
-            self.hold = None  # also when the answer says that the release may be lost
+            # The hold is gone even if the reply warns that the replicas have not confirmed that.
+            self.hold = None
 
     def committed(self, before: ClusterRecord | None, record: ClusterRecord) -> None:
         """Forget the hold if the master has ended it, and remember one that a downgrade has set."""
@@ -54,6 +54,7 @@ class HoldCheck:
         """True if the cluster `generation` has a hold at the store's time `now_ms`."""
         if self.hold is None or self.generation != generation:
             return False
+        # An `until_ms` of 0 means that the hold has no end.
         return not 0 < self.hold.until_ms <= now_ms
 
     def store_verified(self, world: Kernel) -> None:

@@ -36,9 +36,10 @@ def check_moment(
 ) -> None:
     """Check the invariants about versions that must hold at every moment in a cluster.
 
-    `record` is None while the store is unverified. Of `everyone` who operates, the store knows or
-    can reach the `reachable`, and can know the installed version of the `reported`. `excluded` has
-    the token and incarnation of each excluded process.
+    `record` is None while the store is unverified. `everyone` lists all operating nodes.
+    `reachable` leaves out the nodes that the store has forgotten and that cannot know this yet.
+    `reported` also leaves out the nodes with an older release that the store has not been told
+    about. `excluded` has the token and incarnation of each excluded process.
     """
     require(
         invariants.acting_not_above_installed(record, reported),

@@ -14,7 +14,8 @@ from peerupgrade.lab.sim.machines import observed
 from peerupgrade.lab.sim.machines.kernel import Kernel
 
 _DECIDING_S = 3.5  # the longest time from a roll call to the request that follows from it
-_SILENCE_S = 6.0  # a member that checks in on time is never silent for so long
+# Members check in every five seconds, so a member that is on time is never silent for this long.
+_SILENCE_S = 6.0
 
 
 @dataclass(slots=True)
@@ -48,20 +49,23 @@ class LivenessCheck:
             case TakeSlot(id=name, token=token), Done() if token and record and record.rollout:
                 dead = self._dead_members(world, _decided_s(world, record.master))
                 budget = record.rollout.strategy.budget_for(len(world.store.state.members))
-                # A slot that the store has lost is taken again for a node that is down already.
+                # If the store has lost a slot, the master takes it again for a node that is already
+                # down. That takes no further node down.
                 is_down = record.rollout.turn_of(name) is not None
                 members = world.store.state.members
                 repairs = name in members and is_repair(
                     record.rollout, members[name], members.values()
                 )
                 if name in members and record.rollout.takes_all_back:
-                    # The program may have recovered while the request was on its way.
+                    # The master may have chosen a broken program for a repair, which has then
+                    # recovered while the request was in flight.
                     decided_ms = world.store.now_ms(_decided_s(world, record.master))
                     repairs |= members[name].health_since_ms > max(
                         decided_ms, members[name].joined_at_ms
                     )
                 if len(dead) >= budget and not (is_down or repairs):
                     require(f"S43: {name} gets a slot, although {dead[0]} is dead")
+            # The master's note begins with the name of the member that it blames.
             case Commit(inputs=why), Done() if record and "became unreachable" in why:
                 self._check_blame(world, why.split()[0], _decided_s(world, record.master))
             case _:
@@ -73,7 +77,11 @@ class LivenessCheck:
         return is_silent or self.silence_ended_s.get(name, 0.0) >= since_s
 
     def silent_members(self, world: Kernel, master: str) -> set[str]:
-        """Return the members that the master may have taken for down in its latest decision."""
+        """Return the members that the master may have taken for down in its latest decision.
+
+        A member with an old peerupgrade does not check in. With gossip, such a member may be taken
+        for down at any time, and without gossip never.
+        """
         return {
             name
             for name, member in world.store.state.members.items()
@@ -91,9 +99,12 @@ class LivenessCheck:
         self.heard_s[name] = now_s
 
     def _dead_members(self, world: Kernel, before_s: float) -> list[str]:
-        """List the members that the store takes for serving, but that died before a time.
+        """List the members that the store lists as serving, but that died before `before_s`.
 
-        A member that had been cut off before it died is left out, because only gossip can tell.
+        A member that does not check in is left out, because a roll call cannot show its death. So
+        is a member that was cut off from the store before it died, in a cluster with gossip. The
+        master knows that member as cut off, does not expect its answer (R56), and learns of its
+        death only by gossip.
         """
         return [
             name
@@ -108,15 +119,16 @@ class LivenessCheck:
         ]
 
     def _check_blame(self, world: Kernel, name: str, decided_s: float) -> None:
+        """Check that a member which is blamed as unreachable has missed a check-in (S44)."""
         member = world.store.state.members[name]
         if member.check_in_ms and not self.has_been_silent(world, name, decided_s):
             require(f"S44: {name} is blamed as unreachable, although it reaches the store")
 
 
 def _decided_s(world: Kernel, master: str) -> float:
-    """Return the earliest time of the facts behind a request of the master that arrives now.
+    """Return the earliest time at which the master may have decided on a request that arrives now.
 
-    A master that was just paused may have made its decision at any time before.
+    If the master was paused until recently, the decision can be of any age, and the result is 0.
     """
     earliest_s, machine = world.agenda.now_s - _DECIDING_S, world.machines.get(master)
     return 0.0 if machine is None or machine.paused_until_s > earliest_s else earliest_s

@@ -1,6 +1,7 @@
 """Checks that a migration is neither repeated after lost writes (S69), nor forgotten (S70).
 
-It goes by the requests of nodes and operators, and does not trust the master's notes.
+The checks use only the requests of nodes and operators. They do not trust the master's notes about
+migrations, because those notes are what is being tested.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from peerupgrade.lab.sim.machines.observed import StoreServed
 
 @dataclass(slots=True)
 class MigrationCheck:
-    """What nodes and operators have told the store about migrations.
+    """Remembers what nodes and operators have told the store about migrations.
 
     Attributes:
         migrated: The newest data version that a node has brought to the unverified store.
@@ -46,7 +47,7 @@ class MigrationCheck:
     registered: dict[str, Member] = field(default_factory=dict)
 
     def forget(self) -> None:
-        """Expect nothing of what the store was told so far, as after a loss of writes."""
+        """Forget what the store has been told, as is needed after a loss of writes."""
         self.migrated = None
         self.registered.clear()
 
@@ -72,6 +73,9 @@ class MigrationCheck:
                 pass
 
     def _note_saved(self, record: FormedRecord, saved: FormedRecord) -> None:
+        """Note if a member's saved record shows migrations that the store has lost."""
+        # `identity` is empty while the store is being restored, which is when a saved record
+        # counts. Data versions from before and after a downgrade cannot be compared.
         if record.identity or saved.downgrades != record.downgrades:
             return
         if saved.data > record.data:
@@ -87,13 +91,18 @@ class MigrationCheck:
         member, known = world.store.state.members.get(name), self.registered.get(name)
         if member is None:
             return
+        # A member that returns with other hooks may be withdrawing its release, and the cluster may
+        # then forget that release's migrations (R86).
         if known is not None and known.steps != member.steps:
-            self.registered.clear()  # the release may be being withdrawn
+            self.registered.clear()
+        # Containers are left out, because the cluster may forget their migrations when another
+        # container joins. The guide lists this limit.
         is_newer = member.installed > record.acting and not member.ephemeral
         if is_newer and _is_seen_by_idle_master(world, record, member):
             self.registered[name] = member
 
     def _require_registered(self, world: Kernel, record: FormedRecord) -> None:
+        """Check that the registered migrations of the new data version have finished (S70)."""
         steps = world.store.state.steps
         for member in self.registered.values():
             for migration in named_migrations(member.steps):
@@ -105,6 +114,11 @@ class MigrationCheck:
 
 
 def _is_seen_by_idle_master(world: Kernel, record: FormedRecord, member: Member) -> bool:
+    """True if the master has seen a member's hooks, and had nothing else to do.
+
+    Only then has the master certainly had the chance to note the member's migrations. A member that
+    comes and goes while the master is busy may be missed.
+    """
     machine = world.machines.get(record.master)
     if machine is None or machine.node is None or record.downgrade or record.is_closed:
         return False

@@ -1,4 +1,9 @@
-"""Checks that a node leaves out only the parts of its work that would have done nothing."""
+"""Checks that a node skips only those parts of its work that would have done nothing.
+
+After each input, `NodeCore` evaluates only the parts whose declared dependencies (`depends_on`)
+have changed. The simulator evaluates the skipped parts, too. If one of them has an effect or
+changes its state, its declaration is incomplete.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ from typing import Any
 from peerupgrade.core.node import NodeCore, Part
 from peerupgrade.lab.sim.checks.judging import ViolationError
 
-# The objects that each part may change without an effect that shows it.
+# For each part, the objects that it can change without returning an effect.
 _STATE_OF: Mapping[str, Callable[[NodeCore], tuple[Any, ...]]] = {
     "role": lambda node: (node.mastership, node.master.quarantine),
     "turn": lambda node: (node.preparation, node.node_upgrade),
@@ -23,6 +28,7 @@ _STATE_OF: Mapping[str, Callable[[NodeCore], tuple[Any, ...]]] = {
 
 @cache
 def _reader(kind: Any) -> Callable[[object], object]:
+    """Return a function that reads all fields of an instance of the dataclass `kind`."""
     return attrgetter(*(field.name for field in fields(kind)))
 
 

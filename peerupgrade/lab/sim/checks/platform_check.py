@@ -28,7 +28,8 @@ from peerupgrade.lab.sim.machines import observed
 from peerupgrade.lab.sim.machines.kernel import Kernel
 from peerupgrade.lab.sim.machines.machine import Machine
 
-_ROUNDING_S = 0.1  # a master estimates the clock of the store
+# A master only estimates the store's clock, so a bake time may end this much too early.
+_ROUNDING_S = 0.1
 
 
 @dataclass(slots=True)
@@ -56,6 +57,7 @@ class PlatformCheck:
 
     def observe(self, world: Kernel, what: observed.Observed) -> None:
         """Raise `ViolationError` if an event breaks an invariant of simulated containers."""
+        # Only worlds with a bake time run their nodes in containers.
         if not world.config.bake_s:
             return
         match what:
@@ -75,14 +77,19 @@ class PlatformCheck:
                 pass
 
     def _follow_crashes(self, served: observed.StoreServed) -> None:
+        """Note each container that the master excludes, which counts as a crash (R58)."""
         before, self.members = self.members, dict(served.store.state.members)
+        # A container that is a member again was only frozen or cut off.
         self.crashed = [member for member in self.crashed if member.id not in self.members]
         if served.store.verified_record is None:
             self.crashed = []  # the store may have lost them
         request = served.request
+        # Only the master's requests have a token. An operator's exclusion is no sign of a crash.
         if not (isinstance(request, requests.Exclude) and request.token):
             return
         gone = before.get(request.id) if request.id not in self.members else None
+        # The end of an observer says nothing about its release. Nor does the end of a container
+        # that has lost its lease before and come back, because it may only be frozen again.
         is_judged = gone is not None and not (gone.has_woken or gone.observes)
         if gone and is_judged and gone.membership is MembershipState.SERVING:
             self.crashed = [*(old for old in self.crashed if old.installed == gone.installed), gone]
@@ -90,6 +97,8 @@ class PlatformCheck:
     def _check_crashes(self, before: ClusterRecord, record: ClusterRecord) -> None:
         """Check that a commit does not activate a release within a bake time of its crash loop."""
         for first, second in combinations(self.crashed, 2):
+            # A crash loop needs a second container that started after the first one's crash, and
+            # that did not last for a bake time (R58).
             is_young = second.seen_at_ms - second.joined_at_ms < second.bake_ms
             is_new = before.acting is not None and second.installed > before.acting
             if not (is_new and is_young and second.joined_at_ms > first.seen_at_ms):
@@ -125,6 +134,7 @@ class PlatformCheck:
                 )
 
     def _check_program(self, world: Kernel, machine: Machine) -> None:
+        """Check that a container does not serve when too old, and closes no gate (S41)."""
         membership = machine.membership
         behaviour = serving_behaviour(membership, world.clock_s(machine))
         known, installed = membership.newest_record, membership.config.installed

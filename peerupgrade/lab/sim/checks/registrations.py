@@ -35,9 +35,9 @@ class Registrations:
     Attributes:
         members: The incarnation of each member, by name.
         excluded: The token and the incarnation of every excluded process.
-        lost_exclusions: Those of them whose exclusion the store has lost.
-        renewed: Those of them whose lease had in fact been renewed, with the time by which that
-            lease has ended.
+        lost_exclusions: The excluded processes whose exclusion the store has lost.
+        renewed: The excluded processes whose lease had in fact been renewed, each with the time by
+            which that lease has ended.
         losses: How often the store has lost writes.
         forgotten: The registrations that the store has lost or replaced, each with the value of
             `losses` when that happened.
@@ -97,7 +97,8 @@ class Registrations:
                     self._joined_anew(member.token, incarnation)
                 self._attached(store, member, incarnation)
             case Admit(id=name), Refused() if name not in store.state.members:
-                self.members.pop(name, None)  # it was on standby until a verified store refused it
+                # The node was on standby until a verified store refused and removed it.
+                self.members.pop(name, None)
             case Leave(id=name, incarnation=incarnation), Done():
                 self.members.pop(name, None)
                 self.left.add((name, incarnation))
@@ -106,7 +107,8 @@ class Registrations:
             case Exclude(id=name), Done() | Failed() if name not in store.state.members:
                 self.members.pop(name, None)
                 tombstone = store.state.excluded.get(name)
-                if tombstone is not None and isinstance(served.reply, Done):  # else it may be lost
+                # A failed exclusion has not reached the replicas, so a failover may undo it.
+                if tombstone is not None and isinstance(served.reply, Done):
                     self.excluded.add((tombstone.token, tombstone.incarnation))
             case _:
                 pass
@@ -114,8 +116,9 @@ class Registrations:
     def excuse_lost_renewal(self, world: Kernel, served: StoreServed) -> None:
         """Let an excluded member serve until its lease ends, if the store has lost its renewal.
 
-        An anonymous store notices such a loss only when a witness reaches it, and until then takes
-        the lease for ended. An old primary may go on renewing it for a moment.
+        An anonymous store notices such a loss only when a node that has seen a lost write reaches
+        it. Until then, the store believes that the lease has ended. An old primary may also go on
+        renewing the lease for a moment.
         """
         store, request = served.store, served.request
         if not (store.is_anonymous and isinstance(request, Exclude)) or request.confirm_stopped:
@@ -132,11 +135,12 @@ class Registrations:
         return {start for start in self.excluded if now_s >= self.renewed.get(start, 0.0)}
 
     def _joined_anew(self, token: str, incarnation: int) -> None:
-        """Accept a new start that has got the registration of an excluded one.
+        """Accept a new process that has got the token and incarnation of an excluded one.
 
-        A node that dies before it learns of its admission uses the same token at its next start.
-        If the store has lost the exclusion in between, it gives that start the same incarnation,
-        too. The start is admitted by the usual rules, and the excluded one has never operated.
+        A node that dies before it learns of its admission uses the same token at its next start. If
+        the store has lost the exclusion in between, it gives the new process the same incarnation,
+        too. That is safe, because the new process is admitted by the usual rules, and the excluded
+        one has never operated.
         """
         if (token, incarnation) in self.lost_exclusions:
             self.excluded.discard((token, incarnation))
@@ -150,10 +154,12 @@ class Registrations:
         registered = store.state.members.get(member.id)
         if registered is None or registered.incarnation != incarnation:
             return
+        # The node stays forgotten: the reply tells it that it is outdated, and it suspends itself.
         if _has_settled_without(store, member):
-            return  # it learns that from the answer, and suspends
+            return
         if self.forgotten.get((member.id, incarnation), self.losses) < self.losses:
-            # A later loss took what the cluster did without it: only a verified store can tell.
+            # The store has lost writes again since it forgot this node, perhaps including a raise
+            # without the node. The node can learn of that raise only once the store is verified.
             self.late[member.id, incarnation] = inf
         self._registered(member.id, incarnation)
 
@@ -201,7 +207,8 @@ class Registrations:
             and machine.node.membership.operating is not None  # not a copy that has just started
         )
         cut_until_s = max(machine.paused_until_s, machine.link.cut_until_s)
-        if world.store.full:  # only the answer to a report would tell it
+        # Only the reply to a report would tell the node, and a full store refuses all reports.
+        if world.store.full:
             return True
         return machine.link.times_out or world.agenda.now_s < cut_until_s + _INFORMED_S
 

@@ -86,9 +86,10 @@ class RolloutCheck:
                 self._note_untried(machine, order.progress)
                 ran = self.ran.setdefault(machine.place, set())
                 ran.add((order.progress.turn, order.progress.step, order.progress.attempt))
+            # A node that has lost its disk cannot know which steps it has run.
             case observed.NodeStarted(machine) if not machine.disk.token:
                 self.ran.pop(machine.place, None)
-                self.untried.pop(machine.place, None)  # it was on the disk that is lost
+                self.untried.pop(machine.place, None)
             case observed.NodeStarted(machine) if machine.disk.turn_progress is not None:
                 self._started_by_hand(world, machine, machine.disk.turn_progress)
             case observed.StoreServed(
@@ -121,6 +122,7 @@ class RolloutCheck:
                 pass
 
     def _note_untried(self, machine: Machine, progress: TurnProgress) -> None:
+        """Note a release that is installed beside the serving one, until it has taken over."""
         config = machine.membership.config if machine.node is not None else None
         if config is None or not config.takes_over:
             return
@@ -132,6 +134,7 @@ class RolloutCheck:
             self.coverage.note("S35")
 
     def _returns(self, machine: Machine, acting: Version) -> None:
+        """Check that a node which serves again has not kept a release that never ran (S35)."""
         work, untried = machine.disk.turn_progress, self.untried.pop(machine.place, None)
         if work is not None and untried is not None and untried[0] == work.turn:
             require(invariants.rejected_release_is_gone(machine.name, work, untried[1], acting))
@@ -154,8 +157,8 @@ class RolloutCheck:
     def _is_taken_down(self, world: Kernel, machine: Machine) -> bool:
         """True if a node is stopping for its upgrade, and counts against the limit of nodes down.
 
-        The node does not count if the store has lost its slot, because the store may then permit
-        that for another node.
+        The node does not count if the store has lost its slot, because the store may then give that
+        slot to another node. Nor does a repair count (R64).
         """
         if machine.node is None:
             return False
@@ -176,12 +179,13 @@ class RolloutCheck:
             self.coverage.note("S19")  # an operator lets it run again
         if progress.step in (TurnStep.INSTALL, TurnStep.RESTART):
             self.coverage.note("S18")
-        # After a failover, a node may have told the old primary that it is away.
+        # After a failover, the node may have reported to the old primary that it is away.
         membership, store = machine.membership, machine.link.abandoned or world.store
         member = store.state.members.get(machine.name)
         has_lost_writes = store.verified_record is None or store.unnoticed
+        # The store's entry proves nothing if it may be outdated, or belongs to another process.
         if has_lost_writes or (member is not None and member.incarnation != membership.incarnation):
-            member = None  # the store lost what it had, or knows another start
+            member = None
         goes_back = progress.is_restoring or progress.undo_began is not None
         if progress.step is TurnStep.INSTALL and not goes_back:
             self._install_begins(world, machine)
@@ -189,6 +193,11 @@ class RolloutCheck:
         check_turn_step(machine.name, progress, ran, member, operates=operates)
 
     def _install_begins(self, world: Kernel, machine: Machine) -> None:
+        """Note that a rollout changes a node, so that its rollback must restore the node (S30).
+
+        A node whose release was already unreadable is left out, because this rollout has not broken
+        it.
+        """
         rollout = world.rollout
         if rollout is None or rollout.turn_of(machine.name) is None or machine.is_spoiled:
             return
@@ -206,11 +215,13 @@ class RolloutCheck:
         if rollout.kind.keeps_versions and rollout.phase.goes_forward:
             for name in members.keys() - set(rollout.skipped):
                 self.coverage.note("S32")
+                # Ids sort by time, so a turn of this rollout has a higher id than the rollout.
                 ran_in = self.ran_task.get(name, "0.0")
                 if parse_id(ran_in) <= parse_id(rollout.id):
                     require(f"S32: the task {rollout.task!r} is over, and {name} has not run it")
         if record is None or record.acting is None or rollout.phase is RolloutPhase.ABORTED:
             return
+        # If the cluster acts above the target again, the older release can no longer be demanded.
         if rollout.kind is RolloutKind.DOWNGRADE and rollout.version >= record.acting:
             for name in members.keys() - set(rollout.skipped):
                 self.coverage.note("S33")
@@ -218,10 +229,12 @@ class RolloutCheck:
         if rollout.phase is not RolloutPhase.ROLLING_BACK:
             return
         good = max(rollout.last_good or record.acting, record.acting)
+        # A member has restored a raise that the store had lost, so it is too late to roll back.
         if good.satisfies(rollout.version):
-            return  # a member has restored a raise that the store had lost
+            return
         for machine in world.machines.values():
             member = members.get(machine.name)
+            # A node with another token has lost its disk, and with it the note of the installation.
             is_same = member and member.token == self.changed.get(rollout.id, {}).get(machine.name)
             if member is not None and is_same and machine.name not in rollout.skipped:
                 self.coverage.note("S30")
@@ -237,7 +250,8 @@ class RolloutCheck:
         upgraded = self.upgraded.setdefault(rollout.id, set())
         upgraded |= {turn.id for turn in given if rollout.task or turn.version == rollout.version}
         ready = {name for name, turn in self.ready.items() if parse_id(turn) > parse_id(rollout.id)}
-        ready |= self.liveness.silent_members(world, record.master)  # they are not waited for
+        # The master does not wait for the prepare step of members that it takes for down.
+        ready |= self.liveness.silent_members(world, record.master)
         for turn in given:
             if invariants.is_repair(rollout, members[turn.node], members.values()):
                 self.repairs.add(turn.id)
@@ -248,6 +262,7 @@ class RolloutCheck:
 
 
 def _was_just_taken(world: Kernel, store: SimStore, name: str) -> bool:
+    """True if the store's latest history entry has just granted this node's slot."""
     last = store.state.history[-1] if store.state.history else {}
     entry = (last.get("kind"), last.get("inputs"), last.get("at_ms"))
     return entry == (HistoryKind.SLOT_TAKEN, name, str(store.now_ms(world.agenda.now_s)))

@@ -3,7 +3,7 @@
 A version or a flag counts by its value. A revision or an epoch counts only by how it compares with
 others, a token only by what equals it, and a time in the past not at all.
 
-The table below refers to the fields themselves, so mypy and the import notice when one is renamed
+The table below refers to the fields themselves, so mypy and the import fail when a field is renamed
 or removed. A new field needs no entry if its type has one meaning (a version, an enumeration, a
 flag, another dataclass). A number, a text or a container is ambiguous: `compared_fields` raises
 until the table has it. Only the fields of `Profile` are known to be settings, which count by value.
@@ -140,9 +140,9 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Persistence.failures,
         Master._awaited, StoreCopy.since_ms, NodeConfig.linger_ms,
     ),
-    # Texts and times for people, identities (the nodes of a cluster are interchangeable), settings
-    # that never differ, shared data and slots (there are none), and what the fingerprint adds in
-    # another way.
+    # These fields are ignored because they are texts and times for people, names of nodes (which
+    # are interchangeable), settings that never differ, or shared data and slots (which explored
+    # clusters do not have). Some others are added to the fingerprint by hand, in `fingerprint.py`.
     Domain.IGNORED: (
         ClusterRecord.master, ClusterRecord.floor_revision, ClusterRecord.floor_at_ms,
         ClusterRecord.raised_at_ms, ClusterRecord.completion, ClusterRecord.created_at_ms,

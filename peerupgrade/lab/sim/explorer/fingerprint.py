@@ -54,12 +54,14 @@ from peerupgrade.lab.sim.explorer.manual_cluster import ManualCluster
 from peerupgrade.lab.sim.explorer.manual_host import SOON_S, Host
 
 _UNCHANGED = frozenset((int, bool, str, type(None)))
-# Immutable values that many clusters share: flattened once.
+# Immutable types whose instances many states share, so that each is flattened only once.
 _SHARED = frozenset((ClusterRecord, Member, View, PersistedState, Snapshot, Tombstone))
 _CACHED_MAX = 100_000
-# Timers that fire by the clock alone, and that every node has which needs one.
+# Timers that need not be hashed: only time fires them, and the rest of a node's state implies them.
 _IMPLIED = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE, Timer.CONTEND)
-_FAR = 50  # revisions jump after a verification; nothing counts on from so far ahead
+# Larger distances from a counter count as equal. Revisions jump that far after a verification, and
+# the search never counts up to them step by step.
+_FAR = 50
 
 
 @dataclass(slots=True)
@@ -115,10 +117,10 @@ class _Flat:
             elif domain is not Domain.EARLIER_TOKEN:
                 self.mark(domain, getattr(value, name))
         if isinstance(value, PersistedState | Admit):
-            # Always the same number of places, see `_drop_unknown_tokens`.
+            # Pad to a fixed length, because `_drop_unknown_tokens` finds each list by its length.
             for token in (*value.earlier_tokens, *[""] * EARLIER_TOKENS)[:EARLIER_TOKENS]:
                 self.mark(Domain.EARLIER_TOKEN, token)
-        elif isinstance(value, ClusterRecord) and value.is_raising:  # meaningless otherwise
+        elif isinstance(value, ClusterRecord) and value.is_raising:
             self.mark(Domain.FLOOR, value.floor_revision)
             self.mark(Domain.FLOOR, value.withdrawn_revision)
         elif isinstance(value, Snapshot) and not value.verified:
@@ -178,6 +180,7 @@ def _is_awaited(node: NodeCore | None, requester: Requester, call: int) -> bool:
 
 
 def _add_node(flat: _Flat, cluster: ManualCluster, host: Host, node: NodeCore) -> None:
+    """Append the state of a running node, including the timers that are about to fire."""
     membership, now_s = node.membership, cluster.clock_s
     flat.add_fields(membership)
     reported = membership.registration.reported
@@ -225,7 +228,7 @@ def _flatten_store(state: StoreState, identity: str) -> _Flat:
 
 
 def _snapshots(host: Host) -> list[Snapshot]:
-    """Return the snapshots that a machine has read as master, including those still under way."""
+    """Return the snapshots that a machine has read as master, including those in flight."""
     snapshots = [
         reply.reply.snapshot for reply in host.replies if isinstance(reply.reply, SnapshotRead)
     ]
@@ -240,11 +243,17 @@ def _snapshots(host: Host) -> list[Snapshot]:
 
 @dataclass(frozen=True, slots=True)
 class Remarks:
-    """What the checker remembers, such as each node's last version, as part of a state's hash."""
+    """What the checker of invariants remembers, in a form that can be hashed with a state.
+
+    Attributes:
+        of_hosts: The facts about each machine, such as its last version.
+        plain: The facts about the whole cluster.
+        orders: Pairs of an epoch and a revision, which are renumbered like those in the state.
+    """
 
     of_hosts: Mapping[str, tuple[str | int, ...]]
     plain: tuple[str | int, ...]
-    orders: tuple[tuple[int, int], ...]  # epoch and revision
+    orders: tuple[tuple[int, int], ...]
 
 
 def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> bytes:
@@ -271,6 +280,7 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
     }
     write = _Writer(cluster, states, [whole, *of_hosts.values(), *_copied(cluster, list(of_hosts))])
     rows = {name: write.row(part) for name, part in of_hosts.items()}
+    # Version 2 of `marshal` writes no references, so equal values give equal bytes.
     order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _names(of_hosts[name])), 2))
     copied = _copied(cluster, order)
     numbered = _names(whole, *(of_hosts[name] for name in order), *copied)
@@ -305,7 +315,8 @@ def _own_part(
             passed = saved.record.revision <= reached and not _is_under_way(cluster)
             part.extend(_outline(saved.record) if passed else _flatten_once(saved.record))
     _rank(part, Domain.INCARNATION)
-    _rank(part, Domain.REQUEST, needless=not host.asked)  # a later one is higher anyway
+    # Request numbers matter only among requests in flight, since any later one has a higher number.
+    _rank(part, Domain.REQUEST, needless=not host.asked)
     tokens = {member.token for state in states if (member := state.members.get(host.name))}
     _drop_unknown_tokens(part, tokens)
     return part
@@ -406,7 +417,7 @@ def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
 def _acknowledged(
     messages: Sequence[Broadcast], record: ClusterRecord | None, order: Sequence[str]
 ) -> list[int]:
-    """Return the positions in `order` of those who acknowledge the current raise in `messages`."""
+    """Return the positions in `order` of the nodes whose `messages` acknowledge the floor."""
     if record is None or not record.is_raising:
         return []
     floor = (record.epoch, record.floor_revision)
@@ -451,6 +462,7 @@ class _Writer:
         numbers: Mapping[Domain, _Renumbering] = {
             Domain.REVISION: _counted_on(revisions, revision, apart=apart),
             Domain.RAISE: partial(bisect_left, raises),
+            # The factor packs two ranks into one number.
             Domain.FLOOR: lambda at: 1000 * bisect_left(floors, at) + bisect_left(revisions, at),
             Domain.CONFIRMED: partial(bisect_right, raises),
             Domain.ACKNOWLEDGED: partial(bisect_right, floors),
@@ -462,7 +474,8 @@ class _Writer:
             Domain.DEADLINE: lambda at_ms: int(at_ms > now_ms),
             Domain.RANKED: int,
         }
-        # The others are numbered apart (names), or copied by a master that never looks at them.
+        # The other domains become 0 here. Names are numbered separately by `_names`, and the rest
+        # occurs only in a master's copies of members, where the master never reads it.
         self._numbers = [numbers.get(domain, lambda _: 0) for domain in Domain if domain >= 0]
 
     def row(self, flat: _Flat) -> list[object]:
@@ -499,6 +512,7 @@ def _counted_on(values: Iterable[int], counter: int, *, apart: bool) -> _Renumbe
         apart: Whether the order of lower values matters, because messages are still under way.
     """
     ranks = _ranks(value for value in values if value < counter) if apart else {}
+    # The offset keeps distances apart from ranks.
     return lambda value: (
         1000 + min(value - counter, _FAR) if value >= counter else ranks.get(value, 0)
     )

@@ -15,6 +15,7 @@ from peerupgrade.core.messages import requests
 from peerupgrade.core.messages.broadcasts import Broadcast, MemberMessage, RecordChanged
 from peerupgrade.lab.sim.explorer.manual_host import Host, Move
 
+# A broadcast of the record replaces an earlier one only if these fields are equal in both.
 _NEWS = attrgetter("acting", "identity", "verification")
 
 

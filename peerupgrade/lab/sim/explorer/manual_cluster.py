@@ -45,6 +45,7 @@ from peerupgrade.lab.sim.redis_servers import SimStore
 _T = TypeVar("_T")
 
 _TICK_S = 0.1
+# A cluster that needs more events than this without any time passing is taken for a livelock.
 _SETTLE_EVENTS_MAX = 2000
 
 
@@ -122,12 +123,14 @@ class ManualCluster:
         return cluster
 
     def _own(self, name: str) -> Host:
+        """Return a host that may be changed, after copying it if a clone shares it."""
         if name not in self._owned:
             self.hosts[name] = self.hosts[name].clone()
             self._owned |= {name}
         return self.hosts[name]
 
     def _own_servers(self) -> SimStore:
+        """Return the store for a change, after copying it if a clone shares it."""
         if not self._owns_servers:
             self.store = self.store.clone()
             self._owns_servers = True
@@ -411,7 +414,8 @@ class ManualCluster:
         """Advance the simulated clock, which makes timers due but does not fire them."""
         self.now_s += seconds
         for name in self.hosts:
-            self._own(name)  # other timers are due: its fingerprint has changed
+            # Other timers are due now. Copying a shared host drops its cached fingerprint.
+            self._own(name)
 
     def drop_orphaned_requests(self) -> None:
         """Discard the pending store requests of node processes that have ended."""
@@ -446,4 +450,5 @@ class ManualCluster:
 
 
 def _taken(waiting: tuple[_T, ...], which: int) -> tuple[_T, tuple[_T, ...]]:
+    """Return the item at the index `which`, and the remaining items."""
     return waiting[which], waiting[:which] + waiting[which + 1 :]

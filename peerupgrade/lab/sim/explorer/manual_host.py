@@ -80,6 +80,8 @@ class Host:
         shown: A version on probation that unfinished operations may still use.
         record_messages, member_messages: The store's broadcasts on their way to this machine.
         flat: This machine's state as a list of values for hashing, cached until it changes.
+        disk_lost: Whether the disk was erased, so that the node has forgotten its last version.
+        watching: Whether the node subscribes to the broadcasts about members, as a master does.
     """
 
     name: str

@@ -1,8 +1,8 @@
 """Checks the invariants after every event that the explorer tries.
 
 Theory of operation: an `Observer` sees everything, and keeps only what the invariants need, so that
-situations reached in different ways can be equal. It is immutable: `judge` returns the next one, or
-raises the invariant that does not hold.
+situations reached in different ways can be equal. An observer is immutable. `judge` returns its
+next state, or raises `ViolationError` if an invariant does not hold.
 """
 
 from __future__ import annotations
@@ -76,7 +76,10 @@ class Observer:
 
 
 def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Observer:
-    """Return the observer after the event in `journal`, or raise `ViolationError`."""
+    """Return the observer's state once it has seen the events in `journal`.
+
+    Raise `ViolationError` if one of the events breaks an invariant.
+    """
     for served in journal.served:
         observer = _after_request(cluster, observer, served)
     for name, effect in journal.operated:
@@ -141,7 +144,8 @@ def _oldest_format(
 
 
 def _after_switch(host: Host, observer: Observer, version: Version) -> Observer:
-    forgotten = host.disk_lost and observer.lost  # neither its disk nor the store can know
+    # If both the disk and the store have lost the node's last version, the node may fall back.
+    forgotten = host.disk_lost and observer.lost
     known = None if forgotten else observer.operated.get(host.name)
     reached = judging.check_operating(
         host.name, version, host.disk, known, store_lost=observer.lost
@@ -174,7 +178,8 @@ def _after_request(cluster: ManualCluster, observer: Observer, served: ServedReq
         case requests.SetHold(), Done():
             return replace(observer, held=True)
         case requests.ReleaseHold(), _ if served.after is not None and served.after.hold is None:
-            return replace(observer, held=False)  # also when the answer says that it may be lost
+            # The hold is gone even if the reply warns that the replica has not confirmed that.
+            return replace(observer, held=False)
         case _:
             return observer
 
@@ -212,7 +217,8 @@ def _check_raise(
 ) -> None:
     judging.require(invariants.no_raise_while_away(members.values()))
     running = {}
-    for name in observer.members - observer.forgotten:  # if a forgotten one operates, S1 notices
+    # The cluster cannot wait for a forgotten member. If such a member operates, S1 notices.
+    for name in observer.members - observer.forgotten:
         host, member = cluster.hosts[name], members.get(name)
         if host.node is not None and member is not None and member.token == host.disk.token:
             running[name] = host.installed

@@ -140,7 +140,10 @@ def explore(
 
 
 def _visit(start: SmallWorld, result: Result, sample: int) -> Iterator[int]:
-    """Try every move from every state until a violation; after each state, yield how many wait."""
+    """Try every move from every state, and stop at the first violation.
+
+    After each state, yield the number of states that are still queued.
+    """
     seen = {start.key: [start.faults]}  # the faults that were still allowed at each visit
     queue: deque[tuple[int, SmallWorld, list[Move]]] = deque([(0, start, [])])
     result.states = 1
@@ -168,8 +171,8 @@ def _visit(start: SmallWorld, result: Result, sample: int) -> Iterator[int]:
         yield len(queue)
 
 
-# Two counters for each world, written by the process that searches it: states, and worlds left. The
-# last number is not 0 once all searches must end.
+# Shared memory with two counters for each world, written by the process that searches that world:
+# the states found, and the states still queued. The last item is set when all searches must end.
 _counters: MutableSequence[int] = [0, 0, 0]
 
 

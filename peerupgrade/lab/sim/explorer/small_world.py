@@ -51,8 +51,11 @@ from peerupgrade.lab.sim.explorer.observer import Observer, judge, writes_lost
 _WAIT_S = 6.0  # longer than the quarantine, and than the lock
 _EXTEND_S = 1.0
 _PROBATION_MS = 3000  # shorter than any wait
+# Timers that change nothing unless time has passed, so they are no moves of their own.
 _BY_THE_CLOCK = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE)
+# The timers with which nodes poll the store. They fire at the end of each wait.
 _POLLS = (Timer.RETRY_STORE, Timer.DECIDE)
+# The kinds of moves that cannot write to the store.
 _WRITES_NOTHING = ("saved", "crash", "pause", "stall")
 STRIKES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "lag", "lose")
 
@@ -116,6 +119,7 @@ class Config:
         begins_before: If given, the search starts when every node has the next version and the
             master is about to store this kind of decision. The shorter search can afford more
             faults.
+        probation: Whether a rollout puts the second version on probation before the raise.
     """
 
     nodes: int = 3
@@ -253,7 +257,10 @@ class SmallWorld:
         return members + sum(state.record.order) - sum(kept.record.order)
 
     def _release(self, host: Host, ahead: int) -> tuple[Version, Version]:
-        """Return the release so far ahead of a host's, and the one before it, which it supports."""
+        """Return the release that is `ahead` releases after a host's, and its lowest version.
+
+        Each release supports only itself and its predecessor.
+        """
         versions = self.config.versions
         index = versions.index(str(host.installed)) + ahead
         return parse_version(versions[index]), parse_version(versions[max(0, index - 1)])
@@ -285,7 +292,8 @@ class SmallWorld:
         match move.kind:
             case "start":
                 cluster.start(name)
-                if cluster.hosts[name].saving is not None:  # a crash before that is like no start
+                # A crash before this first write to disk would be the same as no start at all.
+                if cluster.hosts[name].saving is not None:
                     cluster.do(Move("saved", name))
             case "replace":
                 cluster.kill(name, lose_requests=self.config.grain is not Grain.FINE)
@@ -383,7 +391,10 @@ def formed(config: Config) -> SmallWorld:
 
 
 def _roll_out(cluster: ManualCluster, config: Config) -> None:
-    """Start a rollout only for its probation. It skips all nodes, which the explorer upgrades."""
+    """Start a rollout only to get its probation.
+
+    The rollout skips all nodes, because the explorer upgrades them with its own moves.
+    """
     record, version = cluster.store.state.record, parse_version(config.versions[1])
     assert record is not None
     strategy = Strategy(probation_ms=_PROBATION_MS)

@@ -1,6 +1,9 @@
 """The faults and operator actions that the simulator can inject, by name.
 
 Each is a function that returns False if it could not happen in the current state.
+
+A name that ends in "again" lists a fault twice, which makes that fault more frequent. Do not rename
+or reorder faults: `seed_plan` draws them in this order, and seeds generators with their names.
 """
 
 from __future__ import annotations

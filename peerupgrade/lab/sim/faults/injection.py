@@ -17,8 +17,9 @@ _Options = ParamSpec("_Options")
 class Injection:
     """The toolkit of one simulated fault: the cluster, a random generator, and helper methods.
 
-    Each fault is a function that gets this object, strikes, and schedules its own end. It returns
-    False if it could not happen, as when no node runs, the store is down or a command is refused.
+    Each fault is a function that gets this object, does its damage, and schedules its own end. It
+    returns False if it could not happen, as when no node runs, the store is down or a command is
+    refused.
     """
 
     world: World

@@ -9,7 +9,8 @@ from peerupgrade.lab.sim.machines.kernel import Trap
 from peerupgrade.lab.sim.machines.machine import Machine
 
 _PAUSES_S = (0.2, 1.0, 4.0, 12.0, 25.0)
-# Weights of the crash points that few runs reach, by a word of their name; the first one counts.
+# Crash points that few runs reach are armed more often. A point gets the weight of the first of
+# these words that its name contains.
 _RARE = {
     "adjusted": 40,
     "leave": 4,
@@ -29,6 +30,7 @@ _WEIGHTS = [
     for point in CRASH_POINTS
 ]
 _FLAPS = 4
+# The probability that a program which exits keeps crashing for a while.
 _CRASH_LOOPS = 0.6
 
 
@@ -132,7 +134,7 @@ def fail_once_everywhere(fault: Injection, counter: str) -> bool:
 @on_a_machine
 def start_copy(fault: Injection, victim: Machine) -> None:
     """Clone the machine `victim` with its disk, so that two nodes have the same identity."""
-    # A start that the store has not admitted yet would be the same start in the copy.
+    # Before its admission, the node and its copy would count as one and the same start.
     if victim.disk.admitted_token == victim.disk.token:
         disk, lost = victim.disk, victim.disk_lost
         _start_namesake(fault, Machine(victim.name, victim.version, disk=disk, disk_lost=lost))
@@ -147,6 +149,7 @@ def start_impostor(fault: Injection, victim: Machine) -> None:
 
 
 def _start_namesake(fault: Injection, machine: Machine) -> None:
+    """Start a second machine with a name that is taken. The "*" in its place marks it as such."""
     machine.place = f"{machine.name}*{len(fault.world.machines)}"
     fault.world.machines[machine.place] = machine
     fault.world.start(machine)

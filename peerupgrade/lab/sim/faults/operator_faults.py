@@ -48,23 +48,41 @@ _REPARTITION_POINTS = around(
 )
 _MOVE_POINTS = ("before moverecords", "after moverecords")
 _LEAVE_POINTS = ("before leave", "after leave")
-_ARMED = 0.5  # probability that something happens at one of them
-_MOVE_ARMED = 0.1  # the same while documents are moved
-_BLIND = 0.05  # probability that an operator who is refused asks the store itself
-_REGRETS_SPOILED = 0.8  # probability that a rollout with spoiled installations is rolled back
-_REGRETS, _SIGHUPS = 0.4, 0.7  # probabilities after an older release was installed
-_CONTRADICTS, _HURRIES = 0.5, 0.3  # probabilities after an abort, and with each command
-_DOUBTS = 12  # how often an operator looks at a probation
-_TRIES_FIRST = 0.2  # probability that a rollout only prepares
-_THAWS = 0.3  # probability that a freeze is ended early
-_RESTARTS = 0.05  # probability that it only restarts the nodes
-_TASKS = 0.05  # probability that it runs a task which fails on one node
-_RETRIES = 5  # how often an operator asks to retry that task
-_REINSTALLS = 0.5  # probability that a downgrade includes the older version
-_BACK = 0.2  # probability that a rollout returns to the acting version
-_NEWER_LEVELS = 2  # protocol levels above that of this release
-_ASKS = 60  # how often an operator asks for a downgrade or a rollout before giving up
-_WATCHES = 50  # how often an operator looks for the moment to give up or to roll back
+# The probability that a trap is set at one of the crash points above.
+_ARMED = 0.5
+# The same for the crash points at which documents are moved.
+_MOVE_ARMED = 0.1
+# The probability that an operator whose downgrade is refused sends it to the store directly.
+_BLIND = 0.05
+# The probability that a rollout with broken installations is rolled back.
+_REGRETS_SPOILED = 0.8
+# The probabilities that an operator undoes a change (an older release or a probation), and that an
+# agent gets SIGHUP instead of a restart.
+_REGRETS, _SIGHUPS = 0.4, 0.7
+# The probabilities that a second abort follows the first, and that a command has `--now`.
+_CONTRADICTS, _HURRIES = 0.5, 0.3
+# How often an operator checks for a probation to interrupt.
+_DOUBTS = 12
+# The probability that a rollout only prepares its release.
+_TRIES_FIRST = 0.2
+# The probability that a freeze is ended early.
+_THAWS = 0.3
+# The probability that a rollout only restarts the nodes.
+_RESTARTS = 0.05
+# The probability that a rollout runs a task which fails on one node.
+_TASKS = 0.05
+# How often an operator asks to retry that task.
+_RETRIES = 5
+# The probability that a downgrade also installs the older release.
+_REINSTALLS = 0.5
+# The probability that a rollout returns to the acting version, or a node to an older peerupgrade.
+_BACK = 0.2
+# How many protocol levels of future releases of peerupgrade are simulated.
+_NEWER_LEVELS = 2
+# How often an operator repeats a refused downgrade or rollout.
+_ASKS = 60
+# How often an operator checks whether the short moment for an abort or a rollback has come.
+_WATCHES = 50
 
 
 @on_a_machine
@@ -95,6 +113,7 @@ def replace_in_place(fault: Injection) -> bool:
 
 def put_back(fault: Injection) -> bool:
     """Install an older release on a random node that is in service, and sometimes undo that."""
+    # Leave out machines with the first release, and second machines of the same name.
     machines = [m for m in fault.world.machines.values() if m.version and m.place == m.name]
     if not machines:
         return False
@@ -180,12 +199,14 @@ def repartition(fault: Injection) -> bool:
     world = fault.world
     if not world.config.writes:
         return False
+    # From now on, the programs also read and delete documents, which a move must get right.
     if world.application.varied is None:
         world.application.varied = Random(fault.rng.getrandbits(64))
     if fault.rng.random() < _ARMED:
         arm_at(fault, fault.rng.choice(_REPARTITION_POINTS))
     is_accepted = world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
-    if is_accepted:  # always, because these points need a replica that is missing, too
+    # This trap is always set, because few runs reach it: a replica must be missing, too.
+    if is_accepted:
         arm_at(fault, fault.rng.choice(around(DecisionKind.REPARTITION_REPEATED)))
         if fault.rng.random() < _MOVE_ARMED:
             arm_at(fault, fault.rng.choice(_MOVE_POINTS))
@@ -209,7 +230,7 @@ def roll_back(fault: Injection) -> bool:
 
 
 def stop_for_older(fault: Injection, machine: Machine) -> bool:
-    """Stop a random node, and install the previous release once the store knows of the stop.
+    """Stop a node, and install the previous release once the store knows of the stop.
 
     Without that wait, the acting version could rise meanwhile and lock the node out (R26). Return
     False if the node cannot go back to an older release.
@@ -226,6 +247,7 @@ def stop_for_older(fault: Injection, machine: Machine) -> bool:
 
 
 def _install_older(fault: Injection, machine: Machine) -> None:
+    """Restart a stopped node with the previous release, unless the version has risen past it."""
     member = fault.world.store.state.members.get(machine.name)
     away = member is not None and member.membership is MembershipState.AWAY
     if machine.node is not None or not away or not fault.world.store.up:
@@ -279,7 +301,7 @@ def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | Star
 
 
 def orchestrate(fault: Injection) -> bool:
-    """Start an `Orchestrator`, unless too many are running."""
+    """Start an upgrade script (`Orchestrator`), unless two are already running."""
     working = fault.world.orchestrators
     free = [name for name in ("ann", "bob") if not (name in working and working[name].alive)]
     if not free:
@@ -341,7 +363,7 @@ def roll_out_slowly(fault: Injection) -> bool:
 
 
 def _run_failing_task(fault: Injection) -> bool:
-    """Run a task that fails on one node, which the rollout leaves out and an operator retries."""
+    """Run a task that fails on one node. The rollout skips that node, and an operator retries."""
     strategy, task = _carefully(fault), fault.rng.choice(("restart", "patch"))
     if not fault.world.command(commands.StartTask(task, "operator", strategy=strategy)):
         return False
@@ -359,7 +381,7 @@ def _carefully(fault: Injection) -> Strategy:
 
 
 def _doubt(fault: Injection, looks: int) -> None:
-    """At random, roll back or pause a probation, or else look again up to `looks` times."""
+    """Roll back or pause a probation at random, checking for one up to `looks` more times."""
     record = fault.world.store.state.record
     if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
         stop = commands.AbortRollout("operator", "errors", rollback=True)
@@ -457,6 +479,7 @@ def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
 
 
 def _hurries(fault: Injection) -> bool:
+    """Draw whether a command interrupts the running steps, as with `--now`."""
     return fault.rng.random() < _HURRIES
 
 

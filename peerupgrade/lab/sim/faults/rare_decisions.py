@@ -29,7 +29,8 @@ RARE_POINTS = around(
     DecisionKind.RAISE_HELD,
     DecisionKind.HOLD_ENDED,
 )
-_LOOKS = 100  # how often the operator looks whether the rollout has ended
+# How often the operator checks whether the rollout has ended.
+_LOOKS = 100
 
 
 def arm(fault: Injection) -> None:
@@ -56,8 +57,8 @@ def form_with_older_agent(fault: Injection, machine: Machine) -> None:
 def abort_and_retire(fault: Injection) -> bool:
     """Start a rollout in stages, abort it, and then retire every node with the older release.
 
-    Only the release that was given up is left, so the master must set a hold (R46). It ends the
-    hold when the old nodes return. Return False if no rollout was started.
+    Only the rejected release is left, so the master must set a hold (R46). It ends the hold when
+    the old nodes return. Return False if no rollout was started.
     """
     world, record = fault.world, fault.world.store.state.record
     if record is None or record.acting is None or record.acting == world.versions[-1]:

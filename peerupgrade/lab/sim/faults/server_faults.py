@@ -43,6 +43,8 @@ def split(fault: Injection) -> bool:
     machines = list(world.machines.values())
     if not (world.store.with_replica and world.store.up and machines):
         return False
+    # An old primary that accepts writes for longer could renew leases beyond the default
+    # quarantine. The guide asks for a longer `quarantine_s` in that case.
     lag_s = REPLICA_LAG_S if world.config.lease_s else fault.rng.uniform(0.0, DEFAULT_LAG_S)
     old = world.store.abandon(world.agenda.now_s, lag_s)
     world.observe(world, WritesLost())

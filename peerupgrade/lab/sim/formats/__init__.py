@@ -1,1 +1,1 @@
-"""Simulates releases that add and delete formats of shared data, and the way back from them."""
+"""Simulates releases that add and delete formats of shared data, and downgrades from them."""

@@ -1,7 +1,8 @@
 """A world whose programs differ in their formats, and the checks of their documents (S71, S72).
 
 A payload is the number of its write, followed by the format whose shape it has. The checks look at
-the documents and at the releases themselves, never at counters or at what members announce.
+the documents and at the releases themselves, never at counters or at what members announce, because
+those are what is being tested.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ class FormatWorld(World):
         self._expected: dict[tuple[str, str], tuple[bytes, int]] = {}
 
     def lowest_supported(self, version: int) -> Version:
-        """Return the first version. As by default, no release says what it has dropped."""
+        """Return the first version, because by default a release does not declare a lowest one."""
         return self.versions[0]
 
     def configured(self, config: NodeConfig) -> NodeConfig:
@@ -106,6 +107,7 @@ class FormatWorld(World):
         if membership.origin is None or not format_:
             return
         self._writes += 1
+        # Every other document expires, because a conversion must keep the expiry, too.
         put = Put(f"k{key}", format_, f"{self._writes} {format_}".encode(), key % 2 * _HOUR_MS)
         self.network.request(machine, Write(membership.origin, collection, (put,)), lambda _: None)
 
@@ -165,6 +167,7 @@ class FormatWorld(World):
         return {place: _value(document) for place, document in self.documents().items()}
 
     def _check_raise(self, acting: Version) -> None:
+        """Check that some member can read each stored format of its collections (S71)."""
         installed = {member.installed for member in self.store.state.members.values()}
         releases = [self.releases[self.versions.index(version)] for version in installed]
         for name, format_ in () if self.has_lost_data else sorted(self.formats()):
@@ -173,14 +176,17 @@ class FormatWorld(World):
                 raise ViolationError(f"S71: raised to {acting}, and nobody reads {name} {format_}")
 
     def _check_serving(self, machine: Machine) -> None:
+        """Check that no release begins to serve while documents are too new for it (S72)."""
         installed, release = machine.membership.config.installed, self.release_of(machine)
         for name, format_ in () if self.has_lost_data else sorted(self.formats()):
-            # A newer release that cannot read them may serve, but the version never rises to it.
+            # Only the release of the acting version is checked. A newer release that cannot read
+            # the documents may serve, because the version never rises to it.
             if name in release.formats and format_ > installed.text and installed == self.acting:
                 raise ViolationError(f"S72: {installed} serves, and {name} has format {format_}")
 
 
 def _value(document: StoredDocument) -> tuple[bytes, int]:
+    """Return the number of a document's write and its expiry, which no conversion may change."""
     number, shape = document.payload.split()
     if shape.decode() != document.format:
         raise ViolationError(f"S11: a record of format {document.format} has the shape {shape!r}")

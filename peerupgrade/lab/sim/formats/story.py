@@ -1,4 +1,10 @@
-"""A story of deploys that skip releases, and of downgrades that convert the data back."""
+"""A story of deploys that skip releases, and of downgrades that convert the data back.
+
+Theory of operation: the story knows the formats of every release and of every stored document, so
+it knows without asking the core what must happen. A release that cannot read the stored formats
+must not become active (S71). A downgrade for which all conversions exist must be accepted, and must
+end under faults before the older release serves (S72).
+"""
 
 from __future__ import annotations
 
@@ -92,6 +98,7 @@ class FormatStory:
         """Run the story."""
         self.world.narrate(f"in another cluster, the releases have formats: {self.world.releases}")
         self.form()
+        # The releases that the cluster has acted at, and to which it can therefore go back.
         had = [0]
         for _ in range(3):
             now = had[-1]
@@ -102,6 +109,7 @@ class FormatStory:
                 had.append(newer)
 
     def _upgrade(self, now: int, newer: int) -> bool:
+        """Deploy a newer release, or take it back if it cannot read the data; True if it stays."""
         release = self.world.releases[newer]
         stored = self.world.formats()
         fits = all(format_ in release.formats.get(name, (format_,)) for name, format_ in stored)
@@ -114,6 +122,7 @@ class FormatStory:
         return fits
 
     def _go_back(self, now: int, target: int) -> bool:
+        """Downgrade to `target` and convert the data back; False if that is refused or aborted."""
         world, rng, installs = self.world, self._rng, self._rng.random() < 0.5
         older, version = world.releases[target], world.versions[target]
         is_possible = all(
@@ -143,18 +152,20 @@ class FormatStory:
         return True
 
     def _abort(self, *, installs: bool) -> None:
+        """Abort a downgrade: by `abort` if it is a rollout, or else by releasing its hold."""
         if installs:
             require(self.order(AbortRollout(OPERATOR)) or None)
         else:
             self.world.release_hold()
         self.world.run_for(0.1)
-        if self.record.converting_back_from is None:  # the conversion may have been faster
+        # The conversion may have ended before the abort. The downgrade's hold is then still there.
+        if self.record.converting_back_from is None:
             self.world.release_hold()
             self.world.run_for(0.1)
         self._strike()
 
     def _finish_way_back(self, now: int, target: int) -> None:
-        """Install the older release. If a crash has brought newer data back, convert that again."""
+        """Install the older release, after converting any newer data that a crash has restored."""
         world = self.world
         if world.has_lost_data:
             converter = self.join("converter", now)
@@ -171,6 +182,7 @@ class FormatStory:
         """Let up to three faults happen, and wait until they are over."""
         world, rng = self.world, self._rng
         fault = Injection(world, rng)
+        # Kills are three times as likely as each other fault.
         for name in rng.sample((*_FAULTS, *["node killed"] * 3), rng.randint(0, 3)):
             world.run_for(rng.uniform(0.0, 2.0))
             world.narrate(f"fault: {name}")
@@ -256,6 +268,7 @@ class FormatStory:
         world.run_for(1.0)
 
     def _has_formats_of(self, release: int) -> bool:
+        """True if all documents that a release knows have the format that it writes."""
         known, version = self.world.releases[release], self.world.versions[release]
         return all(known.target(name, version) in ("", one) for name, one in self.world.formats())
 

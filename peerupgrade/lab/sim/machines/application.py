@@ -32,7 +32,8 @@ _KEYS = 6
 _INTERVAL_S = (0.3, 2.5)
 _WORK_S = (0.0, 0.2)  # between reading the operating version and sending
 _CODEC_S = (0.0, 0.01)
-_READS, _COMPARES, _DELETES = 0.3, 0.5, 0.65  # upper limits of the draws; the rest writes
+# The cumulative probabilities of a read, a compare-and-set and a deletion. The rest are writes.
+_READS, _COMPARES, _DELETES = 0.3, 0.5, 0.65
 
 
 def formats(world: Kernel, release: int) -> tuple[Version, ...]:
@@ -47,9 +48,11 @@ class SimApplication:
     world: Kernel
     network: Network
     rng: Random
-    varied: Random | None = None  # draws what an operation does; None: each writes
+    # Draws the kind of each operation. If it is None, every operation is a write.
+    varied: Random | None = None
     written: int = 0
-    keys: int = _KEYS  # to which programs write
+    # The number of keys that the programs use.
+    keys: int = _KEYS
 
     def begin(self, machine: Machine) -> None:
         """Schedule the next read or write of shared data by a machine's program."""
@@ -110,7 +113,11 @@ class SimApplication:
         self.network.request(machine, requests.Fetch(COLLECTION, (key,)), answered)
 
     def _is_protected(self, machine: Machine) -> bool:
-        """True if a node is a member and uses no replaced server, so it reads the newest write."""
+        """True if a node's reads must return the newest write (S28).
+
+        That is promised only to a current member that does not use the old primary of a split
+        store.
+        """
         member = self.world.store.state.members.get(machine.name)
         return (
             member is not None

@@ -35,7 +35,9 @@ from peerupgrade.lab.sim.machines.observed import InputHandled, Observed
 from peerupgrade.lab.sim.redis_servers import SimLockServer, SimStore
 
 _REPORT_ANSWERS = 3  # explained in `Kernel.expect_report`
-_HEALED_PAUSE_S_MAX = 4.0  # longer than a mastership, and several leave time to converge
+# The longest outage that a trap causes after the faults have ended. It outlasts the master's lock,
+# but is so short that the cluster can still converge in time after several of them.
+_HEALED_PAUSE_S_MAX = 4.0
 _WAKE_S = 1e-6  # a paused machine resumes just after all other events of that moment
 _WithView = replies.Admitted | replies.Done | replies.Refused | replies.NotMember
 
@@ -51,7 +53,8 @@ class WorldConfig:
         gossip_s: The seconds between a node's pings, or 0 for no gossip.
         gossip_blocked: The machines that receive no gossip until the faults end.
         checks_in: Whether nodes check in with the store, as those of older releases do not.
-        older: The machines that do not check in even so, and must be told of every switch.
+        older: The machines with an older peerupgrade. They never check in, and their gossip does
+            not infer that other nodes have switched.
         writes: Whether programs write shared data. The cluster can downgrade only if they do not.
         prepares: The nodes whose upgrade begins with a prepare step, such as a download.
         checks: The measurements that judge a node after its upgrade. Their value is 1 for a bad
@@ -63,6 +66,7 @@ class WorldConfig:
         lasting_switches: Whether an agent switches its program's version with a command whose
             effect remains after the agent restarts.
         anonymous: Whether the servers cannot tell that they have restarted or failed over.
+        first_version: The index of the release with which the machines start.
     """
 
     nodes: int = 5
@@ -111,6 +115,8 @@ class Kernel(ABC):
         sprung: How often such a fault has happened, by the same name.
         trace, story: Every event, and a summary for people. Both are empty unless `tracing` is set.
         bad_release: The version whose programs are unhealthy, if any.
+        generation, layouts: The cluster and its layouts of the shared data, as `data_stores` has
+            last seen them.
     """
 
     config: WorldConfig
@@ -173,8 +179,11 @@ class Kernel(ABC):
     def data_stores(self) -> list[SimStore]:
         """The servers that hold shared data; while it is being moved, the old ones come first."""
         record = self.store.state.record
-        if record is not None and record.acting is not None:  # a new cluster may give way
-            # What the store has lost, the nodes still know.
+        # A cluster that has not formed yet may still be replaced by the one that the members
+        # restore.
+        if record is not None and record.acting is not None:
+            # Ignore older layouts of the same cluster. The store has then lost a change, but the
+            # nodes still know it, and go on using the newer servers.
             known = _progress(record.layouts) >= _progress(self.layouts)
             if known or record.generation != self.generation:
                 self.generation, self.layouts = record.generation, record.layouts
@@ -328,6 +337,7 @@ class Kernel(ABC):
         self.observe(self, InputHandled(machine))
 
     def _count_answer(self, machine: Machine, event: inputs.Input) -> None:
+        """Count the store's answers after `expect_report`. A failed request restarts the count."""
         failed = isinstance(event, inputs.StoreReplied) and isinstance(event.reply, replies.Failed)
         if isinstance(event, inputs.InstalledChanged) or (machine.answers_due and failed):
             self.expect_report(machine)

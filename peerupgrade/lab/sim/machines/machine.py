@@ -128,13 +128,16 @@ class Machine:
         spoiled: The index of the release that a broken installation has left unreadable, or None.
         program: The number of the program's process that the agent runs, or 0 if there is none.
         placing: The copy of the cluster's state that tells the node which servers hold shared data.
-        receipts: What the node has to show to each anonymous server.
+        receipts: The receipts that the node shows to each anonymous server with its next request.
         witnessed: The receipts of the store's latest replies to the node, for the checker.
         saved_until_s: When the last write to disk ends; writes keep their order.
         timers: For each timer that the node has set, a number by which a replaced timer is
             recognised.
         removed_copies: The identifying tokens of removed machines that had the same node name.
         backlog: The actions that wait until a paused process resumes.
+        disk_lost: Whether the disk was erased, or lacks the latest state of this node's name.
+        watching: Whether the node subscribes to the broadcasts about members.
+        starts: How often the agent has started its program.
     """
 
     name: str
@@ -188,6 +191,7 @@ class Machine:
     @property
     def levels(self) -> tuple[int, int]:
         """The oldest and newest version of peerupgrade's own protocol that this machine speaks."""
+        # A simulated future release speaks only its own level and the one before.
         lowest = LOWEST_LEVEL if self.level <= HIGHEST_LEVEL else self.level - 1
         return lowest, self.level
 

@@ -31,7 +31,10 @@ CALM_DELAY_S = (0.0005, 0.003)
 
 @dataclass(slots=True)
 class Network:
-    """The simulated network. The `parted` machines exchange no gossip with the others."""
+    """The simulated network.
+
+    The machines in `parted` exchange no gossip with the others.
+    """
 
     world: Kernel
     rng: Random
@@ -72,6 +75,8 @@ class Network:
         self, machine: Machine, request: Request, answered: Callable[[Reply], None]
     ) -> None:
         """Send a request to the store or its partitions, and call `answered` with one reply."""
+        # A request may need several rounds of questions to different servers. `dialogue` yields
+        # each round, and is sent its replies.
         exchange = dialogue(request, machine.placing)
 
         def go_on(replies: list[Reply] | None) -> None:
@@ -110,6 +115,7 @@ class Network:
         def arrive() -> None:
             if not store.up:
                 return
+            # A witness has seen a write that the store has lost without noticing (S47).
             is_witness = store is self.world.store and not store.unnoticed.isdisjoint(witnessed)
             reply = self.world.execute(request, machine.name, store, shown)
             receipt = None if isinstance(reply, Failed) else store.receipt_for(request)
@@ -176,6 +182,7 @@ class Network:
         if not cut and not self._lost():
             self.world.agenda.after(self.delay(machine), arrive)
         if self.duplication and self.rng.random() < self.duplication:
+            # The duplicate comes so late that newer requests have usually overtaken it.
             self.world.agenda.after(self.delay(machine) * 20, arrive_again)
 
     def _learn(self, machine: Machine, record: ClusterRecord | None) -> None:

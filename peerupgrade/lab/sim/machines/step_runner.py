@@ -73,7 +73,8 @@ class StepRunner:
             self._do(machine, order)
             spoiled = machine.is_spoiled and order.progress.step in _READS_VERSION
             outcome = StepOutcome.FAILED if spoiled else StepOutcome.DONE
-        if machine.node is not None:  # else it restarts
+        # The restart step of an embedded node has ended its process, so nobody awaits the result.
+        if machine.node is not None:
             self.world.feed_result(machine, effect, TurnStepEnded(order, outcome))
 
     def _is_rejected(self, machine: Machine, work: TurnProgress) -> bool:
@@ -87,6 +88,7 @@ class StepRunner:
         return not work.stops_first and bool(self.world.why_unhealthy(machine))
 
     def _do(self, machine: Machine, order: TurnStepOrder) -> None:
+        """Let a step take effect on its machine."""
         world, work = self.world, order.progress
         self.ran.add(_key(machine, order))
         world.observe(world, StepRan(machine, order))
@@ -101,6 +103,7 @@ class StepRunner:
             world.agenda.after(_RESTART_S, partial(world.revive, machine))
 
     def _install(self, machine: Machine, work: TurnProgress) -> None:
+        """Install a release, or go wrong as `Machine.install_ends` says."""
         newest = len(self.world.versions) - 1
         version = self.world.versions.index(work.version)
         ends, machine.spoiled = machine.install_ends, None
@@ -116,6 +119,7 @@ class StepRunner:
             machine.version = max(machine.version, version)
 
     def _check(self, machine: Machine, order: TurnStepOrder) -> StepOutcome:
+        """Answer a node that asks after an interruption whether its step was done."""
         if order.progress.step is TurnStep.VERIFY:
             return StepOutcome.NOT_DONE
         if machine.is_spoiled and order.progress.step in _READS_VERSION:

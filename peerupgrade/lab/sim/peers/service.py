@@ -19,7 +19,12 @@ STARTUP_S = 1.0
 
 @dataclass(slots=True)
 class Service(World):
-    """The machines of the service, of which some have the job, and some accept connections."""
+    """A world whose programs watch their peers.
+
+    Attributes:
+        with_job: The machines whose program has the master job.
+        listening: The machines whose program accepts connections.
+    """
 
     quarantine_s: float = 5.0
     with_job: list[Machine] = field(default_factory=list)
@@ -48,6 +53,6 @@ class Service(World):
         self.listening.discard(machine)
 
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
-        """Carry out an effect, unless it must have waited for the job."""
+        """Carry out an effect, after checking that the job has ended if it must (S60)."""
         self.jobs.check(machine, effect)
         World.perform(self, machine, effect)

@@ -26,6 +26,8 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.peers.service import STARTUP_S, Service
 
 _NODES, _EPISODES, _FAULTS = 4, 3, 6
+# The time within which an announcement must reach the peers, the time within which they must notice
+# a death (15 seconds without a check-in, and a margin), and the time allowed for a recovery.
 _NEWS_S, _DOWN_S, _HEAL_S = 0.1, 17.0, 40.0
 _STORM = (
     *("node paused", "node cut from the store", "node's answers cut off", "clock drifts"),
@@ -36,7 +38,7 @@ _STORM = (
 
 
 class PeerStory:
-    """One generated story."""
+    """One generated story of episodes that happen to a service of four nodes."""
 
     def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:
         is_ephemeral = rng.choice((False, False, True))
@@ -78,6 +80,7 @@ class PeerStory:
     # --- episodes ---------------------------------------------------------------------------------
 
     def _deploy(self, victim: Machine) -> None:
+        """Restart a node. It must not be offered from its shutdown to the end of its startup."""
         self._announce(victim, is_open=False)
         self._expect(victim, 2.0, is_offered=False)
         self.world.feed(victim, inputs.Stop(leave=self._rng.choice((False, True))))
@@ -88,18 +91,21 @@ class PeerStory:
         self._expect(victim, _NEWS_S, is_offered=True)
 
     def _death(self, victim: Machine) -> None:
+        """Kill a node. It must not be offered again, whatever happens to the others (R71)."""
         self.world.kill(victim)
         self._run(_DOWN_S)
         self._expect(victim, 1.0, is_offered=False)
         self.world.restart(newcomer := self._bystanders.pop())
         self._run(STARTUP_S + 1.0)
         self._bystanders.append(newcomer)
-        for other in self._bystanders[:-1]:  # as master, its gossip looks for the victim anew
+        # Make the newcomer master, because a master's gossip looks for the dead victim again.
+        for other in self._bystanders[:-1]:
             self.world.feed(other, inputs.Resign(newcomer.name))
         for _ in range(12):
             self._expect(victim, 1.0, is_offered=False)
             assert newcomer.node is not None
-            newcomer.node.peer_list = None  # its program may ask first at any of these moments
+            # Drop the list, to test a program that first asks for its peers at this moment.
+            newcomer.node.peer_list = None
             self.world.feed(newcomer, inputs.WatchPeers())
         self._run(_NEWS_S)
         self.world.store.up = False
@@ -109,6 +115,7 @@ class PeerStory:
         self.world.start(victim)
 
     def _outage(self, victim: Machine) -> None:
+        """Take the store down. The peers must still be offered, and gossip must carry changes."""
         self.world.store.up = False
         self._expect(victim, self._rng.uniform(0.1, 20.0), is_offered=True)
         if self._gossips:
@@ -119,6 +126,7 @@ class PeerStory:
         self._expect(victim, 10.0, is_offered=True)
 
     def _no_gossip(self, victim: Machine) -> None:
+        """Block a node's gossip. It must still be offered, because it reaches the store (R55)."""
         victim.link.mute = victim.link.deaf = True
         self._expect(victim, 20.0, is_offered=True)
         self._close_and_open(victim)
@@ -126,9 +134,11 @@ class PeerStory:
         self._run(10.0)
 
     def _partition(self, victim: Machine) -> None:
+        """Cut a node off from the store."""
         victim.link.answers_cut, victim.link.requests_cut = True, self._rng.choice((False, True))
         if self._rng.choice((False, True)):
             self._restart_store()
+        # Only gossip can show that the node lives, and with a lease it would suspend itself.
         if self._gossips and not self.world.config.lease_s:
             self._expect(victim, _DOWN_S, is_offered=True)
             self._close_and_open(victim)
@@ -142,6 +152,7 @@ class PeerStory:
         self._run(frozen_s)
 
     def _maintenance(self, victim: Machine) -> None:
+        """Mark a node as away while its job takes longer to end than the master's lock lasts."""
         world = self.world
         world.jobs.ending_s = 2 * world.config.ttl_s
         world.feed(victim, self._rng.choice((inputs.Resign(), inputs.DetailsChanged(labels={}))))
@@ -162,6 +173,7 @@ class PeerStory:
             }
             fails_s, starts = rng.choice((0.01, 0.01, 5.0)), jobs.starts
             jobs.broken = dict.fromkeys(broken, fails_s)
+            # The job moves after three failures on a node (R78). Allow for their pauses, too.
             self._run(len(broken) * (3 * fails_s + 6.0) + 10.0)
             if jobs.starts - starts > min(len(broken), len(world.with_job) - 1):
                 raise ViolationError("S61: a failing job sends the role round in circles")
@@ -170,6 +182,7 @@ class PeerStory:
                     "S61: the job keeps failing, although another node could run it"
                 )
             jobs.broken = {}
+            # Give the job time to recover. The longest pause between two attempts is 30 seconds.
             self._run(75.0)
 
     def _new_store(self, _victim: Machine) -> None:
@@ -222,6 +235,7 @@ class PeerStory:
     # --- checks -----------------------------------------------------------------------------------
 
     def _run(self, duration_s: float, check: Callable[[], None] = lambda: None) -> None:
+        """Let time pass, and check all along that the bystanders offer each other."""
         for _ in range(round(duration_s / _NEWS_S)):
             self.world.run_for(_NEWS_S)
             check()
@@ -239,6 +253,7 @@ class PeerStory:
                 raise ViolationError(f"S59: {watcher.name} {does} {machine.name} at {at_s:.1f} s")
 
     def _heal(self) -> None:
+        """Wait until all lists of peers are right, and the master runs the job."""
         for invariant in ("S59", "S60", "S61"):
             self._coverage.note(invariant)
         self._until_none(self._untruth)
@@ -246,6 +261,7 @@ class PeerStory:
         self._until_none(self._untruth)
 
     def _until_none(self, problem: Callable[[], str]) -> None:
+        """Run until `problem` returns "", or raise its text as a violation after `_HEAL_S`."""
         end_s = self.world.agenda.now_s + _HEAL_S
         while found := problem():
             if self.world.agenda.now_s > end_s:
@@ -253,6 +269,7 @@ class PeerStory:
             self._run(_NEWS_S)
 
     def _untruth(self) -> str:
+        """Return what is still wrong with a list of peers or with the job; "" if nothing is."""
         nodes = [machine.node for machine in self.world.listening if machine.node is not None]
         truth = {
             node.config.id: (str(node.membership.operating), node.membership.config.labels)
@@ -263,7 +280,7 @@ class PeerStory:
             others = {name: facts for name, facts in truth.items() if name != watcher.name}
             if len(truth) < _NODES or listed != others:
                 return f"S59: {watcher.name} keeps offering {listed}"
-        # A job lock only bridges the time until the role of master has come to the job.
+        # A job lock (R90) is only a stopgap here. In the end, a node with the job must be master.
         is_on_master = any(one.node and one.node.master.epoch for one in self.world.jobs.running)
         has_lock = any(one.node and one.node.jobs.holding.locks for one in self.world.jobs.running)
         return "" if is_on_master and not has_lock else "S61: the master does not run the job"

@@ -1,8 +1,9 @@
 """Checks that hosts with awkward habits end with a service (S68).
 
-Theory of operation: each story draws some `Habit`s, and one of the plots below. It then judges from
-the clients' side alone: if an available release works on a living host, a host serves in the end.
-Under `--on-unhealthy all`, nobody helps. Otherwise an operator follows the first advice.
+Theory of operation: each story draws some `Habit`s, and one of the plots below. A habit is a
+behaviour of a host that the guide allows, but that makes a rollback harder. The story is judged
+only by what clients get: if an available release works on a living host, some host must serve in
+the end. Under `--on-unhealthy all`, nobody helps. Otherwise an operator follows the first advice.
 
 A release is available to a host that has had it installed: it is still on the disk or at the
 source, unless the cluster itself has destroyed the only copy. A cluster without its store decides
@@ -29,12 +30,16 @@ from peerupgrade.lab.sim.releases.programs import FIXED, NEW, OLD, Flaw
 from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents
 
 _VERSIONS = ("1.0", "2.0", "2.1")
+# The habits of upgrade steps, which can be combined freely.
 _OF_STEPS = (Habit.CLEARS_FOLDER, Habit.BUILDS, Habit.LINKS)
+# The flaws that show during a node's own turn, and those that show later or on other nodes.
 _IN_TURN = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY)
 _LATER = (Flaw.HANGS_LATER, Flaw.BREAKS_OLD, Flaw.BREAKS_SHARED)
 _LOOK_S = 4.0
-_STEADY_S = 40.0  # a host that serves only until its turn proves nothing
-_SOON_S = 170.0  # less than a build, which a host must not wait for if it has the release
+# A service must last for this long, because a host that serves only until its turn proves nothing.
+_STEADY_S = 40.0
+# This is less than `BUILD_S`, because a host that has the release must not wait for a build.
+_SOON_S = 170.0
 _HOUR_MS = 3_600_000
 
 
@@ -72,17 +77,20 @@ class Awkward(Script):
     ) -> None:
         self._plot, self._coverage = plot or rng.choice((*Plot, *_OFTEN)), coverage
         habits = {habit for habit in _OF_STEPS if rng.random() < 0.4}
-        # With both, no order of steps could bring the old release back.
+        # Draw at most one of these. With both, the old release would be neither on the disk nor at
+        # the source, and no order of steps could bring it back.
         habits.update(rng.choice(((), (Habit.NEWEST_ONLY,), (Habit.EMPTIED_CACHE,))))
         habits.update(filter(None, [_HABIT_OF.get(self._plot)]))
         nodes = rng.choice((2, 2, 3, 4))
         config = draw_agents(
             rng,
             nodes,
+            # With `NEEDS_BEFORE`, the agents never run the program themselves.
             runs=2 * (Habit.NEEDS_BEFORE not in habits),
             takes_over=1,
             prepares=frozenset([LATE, *(f"n{index}" for index in range(nodes))]),
             versions=_VERSIONS,
+            # With `NEEDS_BEFORE`, the new release has a `before` hook.
             before=_VERSIONS[NEW : NEW + (Habit.NEEDS_BEFORE in habits)],
             migrations=(),
         )
@@ -117,6 +125,7 @@ class Awkward(Script):
     # --- the plots --------------------------------------------------------------------------------
 
     def _go_wrong(self, flaw: Flaw) -> None:
+        """Roll out a release that must be taken back, perhaps with a further fault meanwhile."""
         world = self.world
         self._roll_out(NEW, flaw, bake_ms=600_000, on_unhealthy=self._policy)
         self._run_until(lambda: self._rolls_back() or self._has_stopped(), _SOON_S)
@@ -133,6 +142,7 @@ class Awkward(Script):
         self._judge(is_attended=self._policy is not OnUnhealthy.ALL)
 
     def _think_again(self) -> None:
+        """Roll a working release back, which must end with the old release on every host."""
         self._roll_out(NEW, Flaw.NONE, bake_ms=600_000)
         self._wait(self._rng.uniform(0.0, 15.0))
         self._order(AbortRollout(OPERATOR, rollback=True))
@@ -140,7 +150,7 @@ class Awkward(Script):
         self._expect(partial(self._has_ended_with, OLD), problem, "S68", self._limit_s)
 
     def _lose_store(self) -> None:
-        """Let every host die but the one in its turn. That one may lose its power, too."""
+        """Let the store and all hosts die, except the host in its turn, which may reboot (R83)."""
         world, rng = self.world, self._rng
         flaw = rng.choice((Flaw.NONE, Flaw.NONE, rng.choice(_IN_TURN)))
         world.habits -= {Habit.BUILDS}  # to keep the story short
@@ -167,7 +177,10 @@ class Awkward(Script):
         return self._record.rollout is None and self._all_serve(release)
 
     def _install_slowly(self) -> None:
-        """The first rollout shows that the hosts do not need each other (R77)."""
+        """Check that a slow install step, which stalls the other hosts, stops no good release.
+
+        A first rollout shows the cluster that the hosts stay healthy without each other (R77).
+        """
         self._roll_out(NEW, Flaw.STARTS_SLOWLY)
         self._expect(partial(self._has_ended_with, NEW), "the first rollout does not end")
         self._roll_out(FIXED, Flaw.NONE)
@@ -176,6 +189,7 @@ class Awkward(Script):
         self._expect(partial(self._has_ended_with, FIXED), problem, "S68", _LOOK_S)
 
     def _fix_late(self) -> None:
+        """Check that a hotfix reaches every host after the old release has failed for an hour."""
         world = self.world
         world.programs.broken_s[OLD] = world.agenda.now_s
         self._wait(10.0)
@@ -200,7 +214,7 @@ class Awkward(Script):
         self._judge(is_attended=True)
 
     def _join_late(self) -> None:
-        """The host must get the last good release, whatever has become of the next one (R84)."""
+        """Check that a host from an old image gets the last good release, not a canary's (R84)."""
         world, rng = self.world, self._rng
         self._roll_out(NEW, Flaw.NONE)
         self._expect(lambda: self._record.completion is not None, "the upgrade does not end")
@@ -241,7 +255,10 @@ class Awkward(Script):
             self._wait(1.0)
 
     def _attend(self, reached: Callable[[], bool], limit_s: float, *, acts: bool = True) -> bool:
-        """Follow the first advice every few seconds; return whether the aim was reached in time."""
+        """Run until `reached()`, and return False if that takes longer than `limit_s`.
+
+        With `acts`, an operator follows the first advice every few seconds.
+        """
         world, operator = self.world, self._operator
         end_s = world.agenda.now_s + limit_s
         while not self._run_until(reached, _LOOK_S):
@@ -259,12 +276,16 @@ class Awkward(Script):
 
     @property
     def _limit_s(self) -> float:
-        """How long a service may take. A host builds the old release if that does not come up."""
+        """How long it may take until a host serves.
+
+        If the old release does not come up, each host in turn may have to build it again (R76).
+        """
         habits = self.world.habits
         builds = Habit.BUILDS in habits and bool(habits & {Habit.EMPTIED_CACHE, Habit.MIGRATES})
         return (_SOON_S + BUILD_S * builds) * (len(self._machines) if builds else 1)
 
     def _judge(self, *, is_attended: bool) -> None:
+        """Check that a host serves steadily in the end, if any available release works (S68)."""
         world = self.world
         living = [machine for machine in self._machines if machine.node is not None]
         down_s = world.agenda.now_s

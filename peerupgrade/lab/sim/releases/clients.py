@@ -54,11 +54,13 @@ class Clients:
         ]
 
     def _check_drain(self, world: Hosts, machine: Machine, goes_back: bool) -> None:
+        """Check that a working program is not drained while broken ones spend the budget (S48)."""
         programs, record = world.programs, machine.disk.record
         turn = record.rollout.turn_of(machine.name) if record and record.rollout else None
         if turn is None:
             return
-        # The order can be old, if the node or the store has been down since.
+        # The turn may have been given long ago, if the node or the store has been down since. Only
+        # failures that the master could know at that time count.
         ago_s = (world.store.now_ms(world.agenda.now_s) - turn.at_ms) / 1000
         broken = self._broken(world, ago_s)
         if broken:
@@ -66,12 +68,17 @@ class Clients:
         if programs.flaws[NEW] is Flaw.BREAKS_OLD:
             if machine.name in broken and turn.version == world.versions[NEW]:
                 require(f"S49: {machine.name} gets the release that has broken it")
+            # This program is what breaks the others, so stopping it is the repair.
             if goes_back:
-                return  # stopping this program is the repair
+                return
         gets_fix = machine.version == NEW and turn.version > world.versions[NEW]
+        # The checks have ended with the abort, so the cluster can no longer tell on which nodes the
+        # hidden flaw shows.
         if gets_fix and programs.flaws[NEW].is_hidden:
-            return  # checks have ended with the abort, so all nodes with that release look alike
+            return
         down = sorted(programs.drained.union(broken))
+        # Only a recent turn is judged, because `drained` shows the present, not the master's view
+        # at the time of its decision.
         if ago_s < self.notice_s and programs.serves(machine) and len(down) >= self.budget:
             require(f"S48: {machine.name} works and is drained, although {down} spend the budget")
 
@@ -81,12 +88,14 @@ class Clients:
                 require(f"S49: the version rises, although the release has failed on {name}")
 
     def _check_pipeline(self, world: Hosts) -> None:
+        """Check the programs at the moment when `upgrade start --wait` would exit with 0 (S50)."""
         record = world.store.state.record
         ended = record.rollout_end if record is not None and record.rollout is None else None
         if self.is_green or record is None or ended is None or ended.aborted or ended.rollback:
             return
         seen = world.snapshot()
-        if is_switch_pending(seen, seen.now_ms):  # this answer is what is being checked
+        # `--wait` asks the same function, whose answer the loop below compares with the programs.
+        if is_switch_pending(seen, seen.now_ms):
             return
         self.is_green = True
         self.coverage.note("S50")

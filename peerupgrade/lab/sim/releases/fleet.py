@@ -53,14 +53,16 @@ class Fleet(Script):
         others = [other.version for other in self._machines if other is not machine]
         if machine.node is not None and others and min(others) <= machine.version:
             self._remove(machine, _LEAVE)
-            if member := self.world.store.state.members.get(machine.name):  # it was in its turn
+            # A node that is stopped during its turn stays a member, and must be excluded.
+            if member := self.world.store.state.members.get(machine.name):
                 exclude = Exclude(member.id, OPERATOR, "retired", True, member.incarnation)
                 self.world.execute(exclude, OPERATOR)
 
     def _restart(self, machine: Machine, down_s: float = 5.0) -> None:
-        """Stop a node in order and start it again. If its program ran, it must run again."""
+        """Stop a node gracefully and start it again. No raise may lock it out meanwhile (S58)."""
         programs, others = self.world.programs, set(self._machines) - {machine}
-        # A newer host under a new name looks like a replacement, for which nothing waits.
+        # A newer host under a new name looks like a replacement, so no raise would wait for this
+        # node (R70). The guide recommends `on_stop = "stay"` for that case.
         is_replaced = any(self._joined_with.get(other, 0) > machine.version for other in others)
         stop = _STAY if is_replaced else self._rng.choice((_DEFAULT_STOP, _DEFAULT_STOP, _STAY))
         if stop is _DEFAULT_STOP and any(other.version > machine.version for other in others):
@@ -109,6 +111,7 @@ class Fleet(Script):
             self._run_until(lambda: self._acts_at(release), ends_s - world.agenda.now_s)
         elif fate is LastNode.RETURNS:
             self._coverage.note("S58")
+            # The longest absence ends five seconds before the raise stops waiting.
             self._wait(rng.choice((2.0, 2.0, 20.0, ends_s - world.agenda.now_s - 5.0)))
             world.machines[last.name] = last
             world.start(last)

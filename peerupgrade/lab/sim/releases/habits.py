@@ -41,7 +41,7 @@ class Habit(StrEnum):
 
 @dataclass(slots=True)
 class AwkwardPrograms(Programs):
-    """Programs that also fail for what has happened around them.
+    """Programs that also fail because of their surroundings, such as missing files.
 
     Attributes:
         broken_s: For each release that no longer works anywhere, since when that is so.
@@ -57,15 +57,18 @@ class AwkwardPrograms(Programs):
         return self.world
 
     def flaw_on(self, machine: Machine) -> Flaw:
-        """A release whose files are missing, or whose database has moved on, cannot start."""
+        """Return the flaw of a machine's release, which cannot start if its files are missing.
+
+        With `exits`, neither can a release that a migration has broken.
+        """
         is_missing = (machine.name, machine.version) not in self._hosts.downloads
         is_missing &= machine.name in self._hosts.config.prepares
         is_outdated = machine.version in self.broken_s and Habit.MIGRATES in self._hosts.habits
-        is_outdated &= self._hosts.exits  # other programs start, and fail their probes
+        is_outdated &= self._hosts.exits
         return Flaw.EXITS_AT_ONCE if is_missing or is_outdated else Programs.flaw_on(self, machine)
 
     def launch(self, machine: Machine, crashed_s: float = inf) -> None:
-        """Start a program. One whose files have arrived since its last crash works again."""
+        """Start a program, and forget its earlier crashes if its files have arrived since."""
         Programs.launch(self, machine, crashed_s if self.flaw_on(machine) != Flaw.NONE else inf)
         migrates = Habit.MIGRATES in self._hosts.habits and self.flaw_on(machine) is Flaw.NONE
         if migrates and machine.version == NEW:
@@ -84,7 +87,7 @@ class AwkwardPrograms(Programs):
             self._crash(machine, process)
 
     def answers_probes(self, machine: Machine) -> bool:
-        """No program answers while an install step holds a lock that it needs."""
+        """True if the program passes a probe. None does while an install step stalls the hosts."""
         is_stalled = self.world.agenda.now_s < self.stalled_until_s
         return not is_stalled and Programs.answers_probes(self, machine)
 
@@ -121,7 +124,7 @@ class AwkwardHosts(Hosts):
         return replace(config, steps={HookPhase.BEFORE: before})
 
     def is_bad(self, release: int) -> bool:
-        """A release that has not been built yet is of no use either."""
+        """True if a release has a flaw, was broken by the story, or has not been built yet."""
         is_lost = release in self.programs.broken_s or release > self.published
         return is_lost or Hosts.is_bad(self, release)
 

@@ -76,30 +76,33 @@ class Hosts(World):
         return "" if machine.has_program or self.programs.answers_probes(machine) else "no answer"
 
     def end_faults(self) -> None:
-        """End an outage outside of the programs, too. A source that is gone must be repaired."""
+        """Also end the outage that makes requests fail. A lost source stays lost until `repair`."""
         World.end_faults(self)
         self.programs.has_outage = False
 
     def works(self, machine: Machine) -> bool:
-        """Ask the program; an embedded node is its own."""
+        """True if a machine's program gives right answers. An embedded node is its own program."""
         return World.works(self, machine) if machine.has_program else self.programs.works(machine)
 
     def serves(self, machine: Machine) -> bool:
-        """Ask the load balancer, too."""
+        """True if a machine's program works, and the load balancer sends it requests."""
         return World.serves(self, machine) if machine.has_program else self.programs.serves(machine)
 
     def may_serve(self, machine: Machine) -> bool:
-        """Overlook the flaws that no probe notices."""
+        """True if a machine serves, or seems to because no probe notices its flaw."""
         is_hidden = self.programs.flaw_on(machine).is_hidden and not self.why_unhealthy(machine)
         return self.serves(machine) or (is_hidden and machine.name not in self.programs.drained)
 
     def is_bad(self, release: int) -> bool:
-        """A flaw that shows on one host only is the fault of that host."""
+        """True if a release fails everywhere. A flaw on only one of several hosts is the host's."""
         is_everywhere = len(self.programs.hosts) > 1 or len(self.machines) == 1
         return is_everywhere and not self.programs.flaws.get(release, Flaw.NONE).is_harmless
 
     def is_repairable(self, machines: Sequence[Machine]) -> bool:
-        """Nobody can repair a release, or what it does to the others."""
+        """True if an operator can repair the fault, as with a lost source of releases.
+
+        Nobody can repair a bad release, or the damage that it does to other hosts.
+        """
         if self.source.is_lost:
             return True
         flaws = map(self.programs.flaw_on, self.machines.values())
@@ -117,7 +120,7 @@ class Hosts(World):
                     programs.launch(machine)
 
     def install_by_hand(self, machine: Machine, version: str) -> None:
-        """Replace half a release, too."""
+        """Install a release completely, which also repairs a partial install."""
         self.programs.partly_installed.discard(machine.name)
         self.downloads.add((machine.name, self.config.versions.index(version)))
         self.tried.add((machine.name, self.config.versions.index(version)))
@@ -159,11 +162,13 @@ class Hosts(World):
             self.feed(machine, inputs.TurnStepEnded(order, outcome))
 
     def _lacks(self, machine: Machine, progress: TurnProgress) -> bool:
+        """True if a machine has a prepare step, and its disk lacks the release of this turn."""
         wanted = (machine.name, self.versions.index(progress.version))
         return machine.name in self.config.prepares and wanted not in self.downloads
 
     def _begin_step(self, machine: Machine, order: effects.TurnStepOrder) -> None:
-        # Nothing tells a node that a release which it has had is gone, before it tries it (R76).
+        # A node that has had the release is excused: it cannot know that the files are gone before
+        # it tries to install them (R76).
         wanted = (machine.name, self.versions.index(order.progress.version))
         is_lost = self._lacks(machine, order.progress) and wanted not in self.tried
         if order.progress.step is TurnStep.DRAIN and is_lost and self.programs.serves(machine):
@@ -173,7 +178,8 @@ class Hosts(World):
             endings = self._endings_of(machine, order.progress)
             if Ending.OWN in endings:
                 require(f"S49: {machine.name} repeats an installation that restarted its agent")
-            endings.append(Ending.CRASH)  # unless the step gets further
+            # The run counts as a crash unless `_install` records another ending.
+            endings.append(Ending.CRASH)
 
     def _endings_of(self, machine: Machine, progress: TurnProgress) -> list[Ending]:
         """Return how each run of this installation has ended, as the machine's disk has it."""
@@ -195,6 +201,7 @@ class Hosts(World):
         self.feed(machine, inputs.TurnStepEnded(order, outcome))
 
     def _check(self, machine: Machine, progress: TurnProgress) -> StepOutcome:
+        """Answer a node that asks after an interruption whether its step was done."""
         if progress.step is not TurnStep.INSTALL:
             return StepOutcome.NOT_DONE
         installed, endings = self.versions[machine.version], self._endings_of(machine, progress)
@@ -225,6 +232,7 @@ class Hosts(World):
         if self._lacks(machine, progress):
             self.programs.partly_installed.add(machine.name)
             return False
+        # The flaws of an installer show only once in a story, so that a retry succeeds.
         if self._has_broken_install or flaw not in (Flaw.PARTLY_INSTALLED, Flaw.INSTALL_FAILS):
             self.programs.partly_installed.discard(machine.name)
             if flaw is Flaw.RESTARTS_AGENT:

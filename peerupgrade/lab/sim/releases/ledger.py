@@ -1,7 +1,7 @@
-"""Keeps the operator's own account of a series of releases, and checks each step against it.
+"""Keeps the operator's own record of a series of releases, and checks each step against it.
 
-The account holds what the operator has ordered and was told at the end of each rollout. It never
-asks the core which release is good, because that answer is what is being checked.
+The ledger holds what the operator has ordered, and how each rollout has ended. It never asks the
+core which release is good, because that answer is what is being checked.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from peerupgrade.lab.sim.releases.programs import OLD, Flaw
 
 @dataclass(slots=True)
 class Ledger:
-    """The account. Releases are indexes into the world's list of versions.
+    """The operator's record. Releases are indexes into the world's list of versions.
 
     Attributes:
         named: The release that the operator's latest command has named.
-        done: The latest release whose rollout has succeeded, and that was not given up.
+        done: The latest release whose rollout has succeeded, and that was not rejected afterwards.
         given_up: The releases that were aborted or rolled back, and were not named since.
         may_spread: Whether failing requests need not stop the present rollout.
     """
@@ -95,7 +95,8 @@ class Ledger:
         installs = f"{machine.name} installs {world.versions[release]}"
         if release in self.given_up:
             require(f"S53: {installs}, which was given up")
-        # A skipped node replaces a partial install by what it had, even if that is outdated (R66).
+        # A skipped node replaces a partial install by its previous release, even an outdated one
+        # (R66).
         if not is_undoing and release not in (self.named, self.last_good(world)):
             require(f"S53: {installs}, which is not the last good release")
         self._installed[machine.name] = release
@@ -105,6 +106,7 @@ class Ledger:
             require(f"S55: {installs}, whose requests fail, so that {have} have it")
 
     def _check_budget(self, world: Hosts, machine: Machine, release: int) -> None:
+        """Check that a rollback restarts no more nodes at a time than the budget allows (S54)."""
         down = {machine.name}
         for other in self._going_back.intersection(world.machines.values()):
             process = world.programs.process_on(other)

@@ -1,4 +1,4 @@
-"""Simulated programs that really serve or do not, whatever their nodes report."""
+"""Simulated programs, whose true state is known independently of what their nodes report."""
 
 from __future__ import annotations
 
@@ -61,7 +61,8 @@ class Process:
     """One start of a program.
 
     Attributes:
-        crashed_s: When this release first crashed here. Nobody can rely on it after that.
+        crashed_s: When this release first crashed on this machine. From then on the program counts
+            as broken, even between its crashes.
     """
 
     release: int
@@ -142,6 +143,7 @@ class Programs(ProgramRunner):
                 self.world.agenda.after(_RESTART_S, restart)
 
     def _tell(self, machine: Machine, state: ProgramState) -> None:
+        """Tell an agent that runs its program about the program's new state."""
         if self.world.config.supervision is not None:
             self.world.feed_later(machine, 0.0, ProgramChanged(state, "exited with status 1"))
 
@@ -177,6 +179,7 @@ class Programs(ProgramRunner):
         return self.world.agenda.now_s - since_s
 
     def _breaks_at_s(self, process: Process) -> float:
+        """Return when a program stops working, by its own flaw or by another host's release."""
         at_s = self._breaks_itself_at_s(process)
         for other in filter(None, map(self.process_on, self.world.machines.values())):
             if other.flaw is Flaw.BREAKS_OLD and other.release > process.release:

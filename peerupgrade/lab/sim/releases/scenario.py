@@ -1,8 +1,8 @@
 """Rolls out one release with a flaw, while at most one other thing goes wrong.
 
-Theory of operation: among the many faults of a seed, no outcome can be demanded of a rollout until
-operators have helped. So each seed also runs this quiet world, in which the right outcome is known.
-Its operator acts only where the guide says that one must.
+Theory of operation: under the many faults of a seed's main simulation, any outcome of a rollout may
+be right. So each seed also runs this quiet world, in which the right outcome is known. Its operator
+acts only where the guide says that one must.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from peerupgrade.lab.sim.releases.script import (
 )
 
 _NOTICE_S = 1.5  # one probe or sample, and its report
-# Tests replay old seeds, which must draw from the same list.
+# The flaws that existed when the kept seeds were found. A longer list would change their draws.
 _FIRST_FLAWS = tuple(takewhile(lambda flaw: flaw is not Flaw.RESTARTS_AGENT, Flaw))
 
 
@@ -125,8 +125,10 @@ class ScenarioRun(Script):
             self._expect(lambda: self._clients.is_green, "--wait does not end")
 
     def _answer_pause(self) -> None:
+        """Check that the pause is justified, and then end the rollout as an operator would."""
         scenario, rollout = self._scenario, self._record.rollout
         assert rollout is not None
+        # Once the acting version has risen, the rollout can no longer be rolled back.
         is_too_late = self._record.acting != self.world.versions[OLD]
         is_unattended = scenario.strategy.on_unhealthy is OnUnhealthy.ALL and not is_too_late
         # An old node that has just rebooted may have failed for that reason, and an installation
@@ -172,7 +174,7 @@ class ScenarioRun(Script):
                 self._keep_slot(victim)
 
     def _lose_host(self, victim: Machine) -> None:
-
+        """Kill a host as the rollback begins. The others must recover without it (R64)."""
         self._run_until(lambda: self._rolls_back() or self._has_stopped())
         if self._rolls_back():
             self.world.kill(victim)
@@ -184,7 +186,7 @@ class ScenarioRun(Script):
             self.world.revive(victim)
 
     def _lose_writes(self) -> None:
-        """Set the store back to the last turn, and let that node be the last to notice."""
+        """Let the store lose all writes since the last turn, while that turn's node is paused."""
         world = self.world
 
         def last_away() -> list[str]:
@@ -204,6 +206,7 @@ class ScenarioRun(Script):
             self._run_until(lambda: world.store.verified_record is not None)
 
     def _keep_slot(self, victim: Machine) -> None:
+        """Hold a slot for a while, which must not stall a rollout that has budget left."""
         world = self.world
         world.execute(TakeSlot(victim.name, OPERATOR, 1), OPERATOR)
         if self._scenario.strategy.budget > 1:

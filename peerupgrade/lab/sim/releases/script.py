@@ -1,4 +1,4 @@
-"""The settings, commands and waits with which an operator drives a quiet world."""
+"""The base of the stories in which an operator gives commands and waits for their outcome."""
 
 from __future__ import annotations
 
@@ -25,7 +25,11 @@ _PATIENCE_S = 240.0
 
 
 def draw_agents(rng: Random, nodes: int, runs: int, takes_over: int, **more: Any) -> WorldConfig:
-    """Draw the settings of agents, with the odds that they run their program and take over."""
+    """Draw the settings of a cluster of agents.
+
+    The odds are `runs` to 1 that the agents run their programs. If they do, the odds are
+    `takes_over` to 1 that they start a new release beside the serving one.
+    """
     supervision = rng.choice([None, *[SUPERVISION] * runs])
     return WorldConfig(
         nodes=nodes,
@@ -91,6 +95,7 @@ class Script:
         )
 
     def _order(self, command: OperatorCommand) -> None:
+        """Repeat a command until it is accepted, or raise `ViolationError`."""
         self._expect(lambda: self.world.command(command), f"{type(command).__name__} is refused")
 
     def _expect(
@@ -100,6 +105,7 @@ class Script:
         invariant: str = "S49",
         limit_s: float = _PATIENCE_S,
     ) -> None:
+        """Run until `reached()`, or raise `problem` as a violation of `invariant`."""
         require(None if self._run_until(reached, limit_s) else f"{invariant}: {problem}")
 
     def _wait(self, duration_s: float) -> None:

@@ -60,7 +60,9 @@ class Series(Fleet):
         for release, flaw in self._flaws.items():
             self._between(release)
             had = {machine.version for machine in self._machines}
-            if max(had) < ledger.done:  # the only nodes with that release have retired
+            # If the only nodes with that release have retired, the cluster no longer knows it as
+            # good.
+            if max(had) < ledger.done:
                 ledger.done = min(had - ledger.given_up, default=OLD)
             is_tidy = not self._holds and self._acts_at(ledger.last_good(world))
             if flaw is Flaw.NONE and is_tidy and self._chance(0.4):
@@ -90,7 +92,8 @@ class Series(Fleet):
                 self._holds = True
             case _:
                 pass
-        self._run_until(lambda: self._all_serve(good), 15.0)  # or what is broken shows by then
+        # Wait until the good release serves, or long enough for any flaw to show.
+        self._run_until(lambda: self._all_serve(good), 15.0)
         self._wait(3.0)
 
     def _roll_out(self, release: int) -> None:
@@ -99,6 +102,7 @@ class Series(Fleet):
         strategy = Strategy(
             budget=rng.choice((1, 1, 2)),
             canary=rng.choice((0, 0, 1)),
+            # Failing requests need time to be noticed before the next turn.
             soak_ms=10_000 if flaw is Flaw.FAILS_REQUESTS else rng.choice((0, 2000)),
             bake_ms=rng.choice((0, 15_000)),
             on_unhealthy=rng.choice((OnUnhealthy.ALL, *OnUnhealthy)),
@@ -119,6 +123,7 @@ class Series(Fleet):
             f" on_unhealthy={strategy.on_unhealthy} outage={programs.has_outage}"
         )
         ledger.name(release, strategy.budget)
+        # Requests that already failed before the rollout need not stop it (R69).
         ledger.may_spread = any(programs.flaw_on(m) is Flaw.FAILS_REQUESTS for m in self._machines)
         self._order(StartRollout(world.versions[release], OPERATOR, "", strategy))
         if programs.has_outage:
@@ -145,16 +150,22 @@ class Series(Fleet):
             self._retire(victim)
         elif event == "reboot":
             self._run_until(lambda: first.version == release and world.programs.works(first), 5.0)
-            if first.version == release and world.programs.works(first):  # so that it is in place
+            # Restart a machine only once the release is running on the first one.
+            if first.version == release and world.programs.works(first):
                 self._restart(victim, down_s=40.0)
         else:
             self._crash(victim)
         return True
 
     def _attend(self, release: int, strategy: Strategy, *, is_calm: bool) -> None:
-        """Answer each pause until the rollout has ended, or is being rolled back."""
+        """Answer each pause until the rollout has ended, or is being rolled back.
+
+        `is_calm` says that the cluster was healthy at the start, and that nothing has disturbed the
+        rollout. Only then is a stall a violation.
+        """
         world, flaw = self.world, self._flaws[release]
-        has_doubts = strategy.bake_ms > 0 and self._chance(0.3)  # once it has reached every node
+        # Sometimes the operator steps in during the bake time, once every node has the release.
+        has_doubts = strategy.bake_ms > 0 and self._chance(0.3)
 
         def needs_operator() -> bool:
             is_doubted = has_doubts and self._all_serve(release)
@@ -181,6 +192,7 @@ class Series(Fleet):
             if self._chance(0.6) and world.command(SkipNode(name, OPERATOR)):
                 self._note_rejection(release)
                 self._skipped.add(name)
+            # By resuming, the operator accepts that the release spreads.
             self._ledger.may_spread, is_calm = True, False
             self._wait(3.0)
             world.command(ResumeRollout(OPERATOR))
@@ -196,7 +208,7 @@ class Series(Fleet):
             self._coverage.note("S57")
 
     def _restart_in_pause(self, release: int) -> None:
-        """Restart a machine; if a takeover has failed, the one on which the old program goes on."""
+        """Restart a machine, preferably one whose old program serves after a failed takeover."""
         programs = self.world.programs
         for machine in self._machines:
             kept = programs.process_on(machine)
@@ -210,7 +222,10 @@ class Series(Fleet):
         self._restart(self._rng.choice(self._machines))
 
     def _conclude(self, release: int, good: int) -> None:
-        """Check how the rollout ends, and take a bad release back. `good` was good before it."""
+        """Check how the rollout has ended, and take a bad release back.
+
+        `good` is the release that was the last good one before the rollout.
+        """
         world, ledger, flaw = self.world, self._ledger, self._flaws[release]
         self._await_end()
         end = self._record.rollout_end
@@ -228,15 +243,19 @@ class Series(Fleet):
         elif has_passed:
             if flaw.is_harmless:
                 self._check_risen(release)
+            # The release works once all nodes have it. A downgrade would rightly pause at the first
+            # node that gets the old release back, so none is tried.
             if flaw is Flaw.BREAKS_OLD:
-                return  # it works everywhere, so a downgrade rightly pauses at its first victim
+                return
             if not flaw.is_harmless or self._chance(0.15):
                 self._downgrade(release, good)
         elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
-            if world.command(AbortRollout(OPERATOR, rollback=True)):  # unless no node has it
+            # The rollback is refused if no node has the release.
+            if world.command(AbortRollout(OPERATOR, rollback=True)):
                 self._follow_back(release)
         elif not end.aborted and (self._all_have(release) or not end.all_left_out):
-            ledger.done = release  # although nodes were skipped
+            # The rollout counts as a success although nodes were skipped.
+            ledger.done = release
 
     def _downgrade(self, release: int, good: int) -> None:
         ledger, version = self._ledger, self.world.versions[good]
@@ -250,6 +269,7 @@ class Series(Fleet):
         self._follow_back(release)
 
     def _follow_back(self, release: int) -> None:
+        """Wait for a rollback or downgrade that was ordered after a rollout's end, and check it."""
         self._ledger.given_up.add(release)
         self._await_end()
         self._skipped = {
@@ -289,6 +309,7 @@ class Series(Fleet):
             self.world.command(ResumeRollout(OPERATOR))
 
     def _check_back(self) -> None:
+        """Check that all nodes serve with the last good release, unless they were skipped (S53)."""
         world, good = self.world, self._ledger.last_good(self.world)
         version = world.versions[good]
         if good in self._ledger.given_up:
@@ -311,6 +332,7 @@ class Series(Fleet):
             self._expect(lambda: self._acts_at(release), "the version does not rise", "S56")
 
     def _check_hold(self) -> None:
+        """Check that the operator's own hold, if any, is the only one that is left (S56)."""
         self._wait(2.0)
         reason = self._record.hold.reason if self._record.hold else None
         if reason != (_OWN_HOLD.reason if self._holds else None):

@@ -1,4 +1,4 @@
-"""Takes one release back while nobody watches, and judges what the clients get (S63).
+"""Rolls one release back without an operator's help, and checks what the clients get (S63).
 
 Theory of operation: the operator gives at most one command, and then leaves. Nothing is repaired,
 so a dead host stays dead, and a source of releases stays gone. A host can install only what its
@@ -24,7 +24,8 @@ from peerupgrade.lab.sim.releases.programs import NEW, OLD, Flaw, Programs
 from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents
 
 _FLAWS = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY, Flaw.HANGS_LATER)
-_WATCHED_S = 100.0  # hosts that serve before their turn prove nothing
+# How long the rollback runs before it is judged. Hosts that serve before their turn prove nothing.
+_WATCHED_S = 100.0
 _LATE = "late"  # the host that joins with the new release
 
 
@@ -38,7 +39,7 @@ class Way(StrEnum):
 
 
 class Unattended(Script):
-    """One generated story of a way back."""
+    """One generated story of a rollback."""
 
     def __init__(self, rng: Random, coverage: Coverage, *, tracing: bool = False) -> None:
         nodes = rng.choice((2, 3, 4))
@@ -60,7 +61,10 @@ class Unattended(Script):
         world.narrate(f"in another cluster, {self._way}, and the source {self._source}")
         self._form()
         self._coverage.note("S63")
+        # The source is lost only after the first drain, so that the new release can be prepared.
         world.source = Source.UP if self._source.is_lost else self._source
+        # A downgrade needs a finished upgrade. Otherwise a long bake time keeps a rollback
+        # possible.
         bake_ms = 0 if self._way is Way.DOWNGRADE else 600_000
         strategy = Strategy(bake_ms=bake_ms, on_unhealthy=OnUnhealthy.ALL)
         self._order(StartRollout(world.versions[NEW], OPERATOR, "", strategy))
@@ -113,5 +117,6 @@ class Unattended(Script):
         if len(living) < len(self._machines) or self._way is Way.GIVE_UP:
             # A dead host spends the budget, so programs that work are rightly left as they are.
             return all(map(world.programs.serves, living))
+        # The late host has never had the old release, and cannot get it without the source.
         stays = [_LATE] if self._source.is_lost else []
         return all(map(world.programs.serves, living)) and self._all_serve(OLD, stays)

@@ -110,6 +110,6 @@ class ProgramWorld(FormatWorld):
         self.open.discard(machine)
 
     def perform(self, machine: Machine, effect: effects.Effect) -> None:
-        """Carry out an effect, unless it must have waited for a job."""
+        """Carry out an effect, after checking that the jobs have ended if they must (S60)."""
         self.jobs.check(machine, effect)
         super().perform(machine, effect)

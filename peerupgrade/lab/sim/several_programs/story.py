@@ -25,8 +25,8 @@ from peerupgrade.lab.sim.several_programs.programs import STARTUP_S, Program, Pr
 
 _JOBS = (JOB, "mail", "report")
 _EPISODES, _LOOK_S, _PATIENCE_S = 4, 0.25, 120.0
-# A master that is left without a successor waits for the lifetime of a lock, and the next one may
-# have to hand over once more.
+# The longest pause of a job. If a master leaves without a successor, the next election waits for
+# the lifetime of a lock, and the new master may have to hand its role over once more.
 _ELECTION_S = 6.0
 _STORM = (
     *("node paused", "node cut from the store", "node's answers cut off", "clock drifts"),
@@ -93,6 +93,7 @@ class ProgramStory:
     # --- episodes ---------------------------------------------------------------------------------
 
     def _upgrade(self) -> None:
+        """Deploy the next release to each program in turn, and check that its hooks have run."""
         world, rng, previous = self.world, self._rng, self.world.versions[self.release]
         self.release = min(self.release + rng.choice((1, 1, 2)), len(VERSIONS) - 1)
         programs = rng.sample(sorted(world.programs_by_name), len(world.programs_by_name))
@@ -133,6 +134,7 @@ class ProgramStory:
             self.run(8.0)
 
     def _fault(self) -> None:
+        """Kill or pause a node with a job, mark it as away, or inject several random faults."""
         world, rng = self.world, self._rng
         holders = [run.machine for run in world.jobs.runs]
         victim, kind = rng.choice(holders or list(world.machines.values())), rng.randrange(4)
@@ -242,19 +244,23 @@ class ProgramStory:
     # --- checks -----------------------------------------------------------------------------------
 
     def _excuse(self, duration_s: float) -> None:
+        """Allow the jobs to pause for this long, because of a fault or a start."""
         self._calm_from_s = max(self._calm_from_s, self.world.agenda.now_s + duration_s)
 
     def _gets_work(self, machine: Machine) -> bool:
         return machine in self.world.open and self.world.serves(machine)
 
     def _keeps_jobs(self, name: str) -> bool:
+        """True if a program has had the same jobs in all releases so far."""
         program = self.world.programs_by_name[name]
         return len(set(program.jobs[: self.release + 1])) == 1
 
     def _check_jobs(self) -> None:
+        """Check that no job of a serving node pauses for longer than an election (S61)."""
         world, now_s = self.world, self.world.agenda.now_s
         able = filter(self._gets_work, world.machines.values())
-        # While the releases differ, a job may wait for another that could be its renamed self.
+        # While the releases differ, a job may wait for another that could be the same job under a
+        # new name (R90).
         has_one_release = len({machine.version for machine in world.machines.values()}) == 1
         idle = {job for machine in able for job in world.jobs_of(machine)}
         if not has_one_release and not all(map(self._keeps_jobs, world.programs_by_name)):
