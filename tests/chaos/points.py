@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from peerupgrade.core.messages.locks import LockReply
 from peerupgrade.core.messages.replies import Failed
 from peerupgrade.lab.sim import crashpoints
-from peerupgrade.lab.sim.crashpoints import lock_deed, stored_deed
+from peerupgrade.lab.sim.crashpoints import lock_action_name, store_action_name
 from peerupgrade.runtime import node as runtime_node
 from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.life import lifetime
@@ -119,7 +119,7 @@ class _Store:
 
     async def call(self, request):
         try:
-            return await self._points.around(stored_deed(request), self._inner.call(request))
+            return await self._points.around(store_action_name(request), self._inner.call(request))
         except _FailedHereError as error:
             return Failed(f"failed {error}")
 
@@ -131,7 +131,7 @@ class _Lock:
 
     async def call(self, request):
         try:
-            return await self._points.around(lock_deed(request), self._inner.call(request))
+            return await self._points.around(lock_action_name(request), self._inner.call(request))
         except _FailedHereError:
             return LockReply(granted=False, answered=False)
 

@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 class Agenda:
     """The simulator's clock and event queue; actions due together run in scheduling order.
 
-    `look` is called after the first action at or after `look_at_s`. It is not scheduled as an
+    `inspect` is called after the first action at or after `inspect_at_s`. It is not scheduled as an
     action, so it changes neither `count` nor the order of events.
     """
 
     now_s: float = 0.0
     count: int = 0
-    look: Callable[[], None] | None = None
-    look_at_s: float = 0.0
+    inspect: Callable[[], None] | None = None
+    inspect_at_s: float = 0.0
     _heap: list[tuple[float, int, Callable[[], object]]] = field(default_factory=list)
 
     def at(self, time_s: float, action: Callable[[], object]) -> None:
@@ -45,6 +45,6 @@ class Agenda:
             return False
         self.now_s, _, action = heapq.heappop(self._heap)
         action()
-        if self.look is not None and self.now_s >= self.look_at_s:
-            self.look()
+        if self.inspect is not None and self.now_s >= self.inspect_at_s:
+            self.inspect()
         return True

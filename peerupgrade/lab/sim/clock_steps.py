@@ -37,10 +37,10 @@ from peerupgrade.lab.sim.releases.script import OPERATOR, Script
 HOUR_MS = 3_600_000
 # The true time. It lies a day after the beginning of the epochs (R75), so that a clock which is an
 # hour behind does not fall before that beginning.
-_RIGHT_MS = EPOCHS_BEGIN_MS + 24 * HOUR_MS
+_TRUE_TIME_MS = EPOCHS_BEGIN_MS + 24 * HOUR_MS
 _LEASE_S, _RESTART_S = 6.0, 2.0
 # Enough time for a lock, a quarantine and a lease to end, with the pauses between attempts.
-_SOON_S = 20.0
+_RECOVERY_S = 20.0
 # An idle master reads the store, and so notices a step, only this often.
 _NOTICED_S = 15.0
 _WAIT_MS = 15_000  # longer than the grace that a new master gives a bake time
@@ -54,7 +54,7 @@ _WAITS = {
 
 
 @dataclass(slots=True)
-class _Baking(Hosts):
+class _BakeTimeHosts(Hosts):
     """A world whose nodes may ask for a bake time."""
 
     bake_ms: int = 0
@@ -78,10 +78,10 @@ class ClockSteps(Script):
             migrations=(),
             writes=False,
         )
-        self._coverage, self._awaited = coverage, rng.choice(list(_WAITS))
-        world = _Baking(config, rng, Checker(coverage=coverage).observe, tracing=tracing)
-        world.bake_ms = _WAIT_MS if self._awaited == "bake_s" else 0
-        world.programs, world.store.skew_ms = Programs(world, rng), _RIGHT_MS
+        self._coverage, self._wait_kind = coverage, rng.choice(list(_WAITS))
+        world = _BakeTimeHosts(config, rng, Checker(coverage=coverage).observe, tracing=tracing)
+        world.bake_ms = _WAIT_MS if self._wait_kind == "bake_s" else 0
+        world.programs, world.store.skew_ms = Programs(world, rng), _TRUE_TIME_MS
         super().__init__(world)
 
     def play(self) -> None:
@@ -94,29 +94,29 @@ class ClockSteps(Script):
             self._wait(1.0)
         self._set_clock(rng.choice((-HOUR_MS, HOUR_MS)), boots=rng.random() < 0.7)
         self._wait(rng.choice((0.5, 3.0, 8.0)))
-        self._strike()
+        self._inject_faults()
         if rng.random() < 0.8:
             self._wait(rng.choice((0.0, 2.0, 8.0)))
             self._set_clock(0, boots=rng.random() < 0.2)
-            self._strike()
+            self._inject_faults()
         if rng.random() < 0.3:
             self._restart_store()
         self._check_recovery()
         self._upgrade()
 
     def _add(self, name: str, release: int) -> Machine:
-        is_embedded = name == CONTAINER or self._awaited == "bake_s" or self._rng.random() < 0.5
+        is_embedded = name == CONTAINER or self._wait_kind == "bake_s" or self._rng.random() < 0.5
         self.world.machines[name] = machine = Machine(name, release, is_embedded, name)
         self._start(machine)
         return machine
 
     def _start(self, machine: Machine) -> None:
         self.world.start(machine)
-        if machine.has_program:
+        if machine.is_embedded:
             self.world.feed(machine, ProcessSeen(ProcessReport(jobs=(JOB,))))
 
     def _all_serve(self, release: int, skipped: Collection[str] = ()) -> bool:
-        return all(self._serves(one) and one.version == release for one in self._living)
+        return all(self._serves(machine) and machine.version == release for machine in self._living)
 
     @property
     def _living(self) -> list[Machine]:
@@ -124,7 +124,7 @@ class ClockSteps(Script):
 
     def _serves(self, machine: Machine) -> bool:
         world = self.world
-        if not machine.has_program:
+        if not machine.is_embedded:
             return world.programs.serves(machine)
         return serving_behaviour(machine.membership, world.clock_s(machine)) is not None
 
@@ -139,11 +139,11 @@ class ClockSteps(Script):
             world.kill(machine)
         if boots:
             self._restart_store()
-        world.store.skew_ms = _RIGHT_MS + error_ms
+        world.store.skew_ms = _TRUE_TIME_MS + error_ms
         for machine in rebooted:
             self._start(machine)
 
-    def _strike(self) -> None:
+    def _inject_faults(self) -> None:
         """Let a random host die, reboot, restart or be replaced, or do nothing."""
         world, machine = self.world, self._rng.choice(self._living)
         fault = self._rng.choice(("none", "dies", "reboots", "restarts", "is replaced"))
@@ -163,7 +163,7 @@ class ClockSteps(Script):
 
     def _replace(self, container: Machine) -> None:
         """Start new containers under the same name, until the old lease ends and frees it."""
-        for _ in range(round(_SOON_S / _RESTART_S)):
+        for _ in range(round(_RECOVERY_S / _RESTART_S)):
             self.world.kill(container)
             container.disk, container.disk_lost = PersistedState(), True
             self._start(container)
@@ -175,16 +175,19 @@ class ClockSteps(Script):
 
     def _check_recovery(self) -> None:
         """Expect a master, serving hosts and a running job, and then the removal of dead hosts."""
-        world, expect = self.world, partial(self._expect, invariant="S80", limit_s=_SOON_S)
+        world, expect = self.world, partial(self._expect, invariant="S80", limit_s=_RECOVERY_S)
         self._coverage.note("S80")
         self._wait(world.config.ttl_s)
-        expect(lambda: any(one.node.master.epoch for one in self._living if one.node), "no master")
+        expect(
+            lambda: any(machine.node.master.epoch for machine in self._living if machine.node),
+            "no master",
+        )
         expect(lambda: self._all_serve(OLD), "a living host does not serve")
-        if any(machine.has_program for machine in self._living):
+        if any(machine.is_embedded for machine in self._living):
             expect(lambda: bool(world.jobs.running), "no node runs the job")
         for dead in [machine for machine in self._machines if machine.node is None]:
             problem = f"{dead.name} is dead, and stays a member"
-            expect(partial(self._is_gone, dead), problem, limit_s=_NOTICED_S + _SOON_S)
+            expect(partial(self._is_gone, dead), problem, limit_s=_NOTICED_S + _RECOVERY_S)
             del world.machines[dead.name]
         expect(lambda: world.store.verified_record is not None, "the store stays unverified")
 
@@ -206,20 +209,20 @@ class ClockSteps(Script):
         world, rng = self.world, self._rng
         self._wait(rng.choice((0.0, 2.0)))
         waits = self._begin_upgrade()
-        self._expect(self._has_begun_to_wait, "the upgrade does not get on", "S80", 2 * _SOON_S)
+        self._expect(self._has_begun_to_wait, "the upgrade does not get on", "S80", 2 * _RECOVERY_S)
         began_s = world.agenda.now_s
         self._wait(rng.uniform(0.0, 0.8) * _WAIT_MS / 1000)
-        error_ms = world.store.skew_ms - _RIGHT_MS
+        error_ms = world.store.skew_ms - _TRUE_TIME_MS
         self._set_clock(0 if error_ms else rng.choice((-HOUR_MS, HOUR_MS)))
         # A soak time is waited once for each machine.
-        limit_s = _NOTICED_S + _SOON_S + len(self._machines) * _WAIT_MS / 1000
+        limit_s = _NOTICED_S + _RECOVERY_S + len(self._machines) * _WAIT_MS / 1000
         has_risen = self._run_until(lambda: world.acting == world.versions[NEW], limit_s)
-        require(None if has_risen else f"S80: {self._awaited} does not end")
+        require(None if has_risen else f"S80: {self._wait_kind} does not end")
         self._coverage.note("S81")
         waited_s = world.agenda.now_s - began_s
         # The wait may have begun a moment before the story noticed it, hence the tolerance.
         if waits and waited_s < _WAIT_MS / 1000 - 1.0:
-            require(f"S81: {self._awaited} has ended after {waited_s:.1f} s")
+            require(f"S81: {self._wait_kind} has ended after {waited_s:.1f} s")
 
     def _begin_upgrade(self) -> bool:
         """Upgrade the embedded nodes by hand, and the agents by a rollout.
@@ -228,19 +231,19 @@ class ClockSteps(Script):
         agents.
         """
         world = self.world
-        agents = [machine for machine in self._machines if not machine.has_program]
-        if self._awaited != "bake_s":
-            strategy = _WAITS[self._awaited]
+        agents = [machine for machine in self._machines if not machine.is_embedded]
+        if self._wait_kind != "bake_s":
+            strategy = _WAITS[self._wait_kind]
             self._order(StartRollout(world.versions[NEW], OPERATOR, "", strategy))
         for machine in self._machines:
-            if machine.has_program:
+            if machine.is_embedded:
                 world.kill(machine)
                 machine.version = NEW
                 self._start(machine)
-        return self._awaited != "soak_ms" or len(agents) > 1
+        return self._wait_kind != "soak_ms" or len(agents) > 1
 
     def _has_begun_to_wait(self) -> bool:
-        if self._awaited != "soak_ms":
+        if self._wait_kind != "soak_ms":
             return self._all_serve(NEW)
         rollout = self.world.rollout
         return rollout is None or rollout.turn_ended_at_ms > 0

@@ -59,13 +59,13 @@ _NEVER_ARMED = (
     DecisionKind.MIGRATIONS_NOTED,
     DecisionKind.MIGRATIONS_LOST,
 )
-DEEDS = (
+ACTIONS = (
     *_LOCAL.values(),
     *_WRITE_NAMES.values(),
     *(f"commit {kind}" for kind in DecisionKind if kind not in _NEVER_ARMED),
     *_LOCKS.values(),
 )
-CRASH_POINTS = tuple(f"{when} {deed}" for deed in DEEDS for when in ("before", "after"))
+CRASH_POINTS = tuple(f"{when} {action}" for action in ACTIONS for when in ("before", "after"))
 
 
 def around(*kinds: DecisionKind) -> tuple[str, ...]:
@@ -73,24 +73,24 @@ def around(*kinds: DecisionKind) -> tuple[str, ...]:
     return tuple(f"{when} commit {kind}" for kind in kinds for when in ("before", "after"))
 
 
-def deed(effect: effects.Effect) -> str:
+def action_name(effect: effects.Effect) -> str:
     """Name an action for its crash points, as in "persist"; "" if it changes nothing outside."""
     match effect:
         case effects.CallStore(request=request):
-            return stored_deed(request)
+            return store_action_name(request)
         case effects.CallLock(request=request):
-            return lock_deed(request)
+            return lock_action_name(request)
         case _:
             return _LOCAL.get(type(effect), "")
 
 
-def stored_deed(request: requests.Request) -> str:
+def store_action_name(request: requests.Request) -> str:
     """Return the name of a request to the store, for naming its crash points; "" if it has none."""
     if isinstance(request, requests.Commit):
         return f"commit {request.kind}"
     return _WRITE_NAMES.get(type(request), "")
 
 
-def lock_deed(request: LockRequest) -> str:
+def lock_action_name(request: LockRequest) -> str:
     """Return the name of a request about the master's lock, such as "lock acquire"."""
     return _LOCKS[type(request)]

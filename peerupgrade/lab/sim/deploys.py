@@ -33,18 +33,19 @@ from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.world import World
 
-_BAKE_S, _LEASE_S, _LOOK_S = 40.0, 4.0, 1.0
+_BAKE_S, _LEASE_S, _POLL_S = 40.0, 4.0, 1.0
 # The range of lifetimes of a web container that is replaced again and again.
-_LIFE_S = (3.0, 6.0)
+_LIFETIME_S = (3.0, 6.0)
 _DEPLOYS = 3
 
 
-class Conduct(Enum):
+class ContainerBehaviour(Enum):
     """How the web containers of a release behave.
 
     `STEADY` containers keep running, and `RECYCLED` ones are stopped gracefully and replaced.
     `TERMINATED` containers end abruptly, but have announced that they may. `KILLED` ones end
-    without warning. The last two kinds never finish their startup, or answer only with errors.
+    without warning. With `FAILED_STARTUP` they never finish their startup, and with `ONLY_ERRORS`
+    they fail every request.
     """
 
     STEADY = auto()
@@ -57,7 +58,11 @@ class Conduct(Enum):
     @property
     def is_good(self) -> bool:
         """True if the release should pass its bake time."""
-        return self in (Conduct.STEADY, Conduct.RECYCLED, Conduct.TERMINATED)
+        return self in (
+            ContainerBehaviour.STEADY,
+            ContainerBehaviour.RECYCLED,
+            ContainerBehaviour.TERMINATED,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,23 +114,23 @@ class Deploys:
         self._proven = _Release(has_node=rng.choice((True, True, False)))
         self._containers: list[Machine] = []  # the web container comes first
         self._size = rng.randint(1, 2)
-        self._conduct, self._replaced_at_s = Conduct.STEADY, inf
+        self._behaviour, self._replaced_at_s = ContainerBehaviour.STEADY, inf
         self._contracted = self._proven.contractions
         # The earliest time at which the deployed release may pass its bake time.
         self._may_pass_at_s = inf
 
     def play(self) -> None:
         """Raise `ViolationError` if a verdict is wrong, or the previous release cannot return."""
-        self._return()
+        self._deploy_proven()
         release = self._proven
         for number in range(_DEPLOYS):
             if release == self._proven or self._rng.choice((False, True)):
                 release = self._next_release(f"change-{number}")
-            self._deploy(release, self._rng.choice(list(Conduct)))
+            self._deploy(release, self._rng.choice(list(ContainerBehaviour)))
             if self._judge():
                 self._proven = release
             else:
-                self._return()
+                self._deploy_proven()
 
     def _next_release(self, name: str) -> _Release:
         proven = self._proven
@@ -141,20 +146,20 @@ class Deploys:
         self._coverage.note("S51")
         self._run(rng.uniform(0.3, 0.8) * _BAKE_S)
         # Sometimes the operator rolls a good release back before its bake time is over.
-        if self._conduct.is_good and rng.choice((False, False, True)):
+        if self._behaviour.is_good and rng.choice((False, False, True)):
             return False
         rng.choice((lambda: None, self._outage, self._hold))()
         # An operator may end the bake time by hand, and the release then passes despite its errors.
-        if self._conduct is Conduct.ONLY_ERRORS and rng.choice((False, True)):
+        if self._behaviour is ContainerBehaviour.ONLY_ERRORS and rng.choice((False, True)):
             self._may_pass_at_s = 0.0
             self._run(_BAKE_S, lambda: world.command(EndBake("operator")))
-        elif not self._conduct.is_good:
+        elif not self._behaviour.is_good:
             self._run(1.5 * _BAKE_S)
             return False
         self._coverage.note("S52")
-        self._run(3 * _BAKE_S, lambda: all(self._steps_taken()))
-        if not all(self._steps_taken()):
-            raise ViolationError(f"S52: {world.release} does not pass: {self._conduct.name}")
+        self._run(3 * _BAKE_S, lambda: all(self._irreversible_steps_taken()))
+        if not all(self._irreversible_steps_taken()):
+            raise ViolationError(f"S52: {world.release} does not pass: {self._behaviour.name}")
         return True
 
     def _outage(self) -> None:
@@ -170,9 +175,9 @@ class Deploys:
         self.world.execute(ReleaseHold("operator"), "operator")
         self._may_pass_at_s = may_pass_at_s
 
-    def _return(self) -> None:
+    def _deploy_proven(self) -> None:
         """Deploy the last release that has passed, and check that it serves."""
-        self._deploy(self._proven, Conduct.STEADY)
+        self._deploy(self._proven, ContainerBehaviour.STEADY)
         self._run(self._rng.uniform(0.6, 1.0) * _BAKE_S)
         for machine in self._containers:
             if machine.node is None or machine.node.membership.operating is None:
@@ -180,10 +185,10 @@ class Deploys:
 
     # --- containers -------------------------------------------------------------------------------
 
-    def _deploy(self, release: _Release, conduct: Conduct) -> None:
+    def _deploy(self, release: _Release, behaviour: ContainerBehaviour) -> None:
         world, old = self.world, self._containers
-        world.narrate(f"the platform deploys {release}: {conduct.name}")
-        world.release, self._conduct, self._may_pass_at_s = release, conduct, inf
+        world.narrate(f"the platform deploys {release}: {behaviour.name}")
+        world.release, self._behaviour, self._may_pass_at_s = release, behaviour, inf
         size = self._size if release.has_node else 0
         self._containers = [self._start(is_web=not place) for place in range(size)]
         self._run(self._rng.uniform(0.0, 3.0))
@@ -191,34 +196,36 @@ class Deploys:
             world.feed(machine, inputs.Stop(leave=True))
         # The bake time begins when the old containers stop. If they had no nodes, the cluster
         # cannot see them, so it has begun up to a few seconds ago with the new containers.
-        if conduct.is_good:
+        if behaviour.is_good:
             self._may_pass_at_s = world.agenda.now_s + _BAKE_S - (0.0 if old else 4.0)
 
     def _start(self, *, is_web: bool) -> Machine:
-        world, conduct = self.world, self._conduct if is_web else Conduct.STEADY
+        world, behaviour = self.world, self._behaviour if is_web else ContainerBehaviour.STEADY
         machine = world.add(f"c{len(world.machines)}", 0)
-        machine.has_program = machine.observes = False
+        machine.is_embedded = machine.observes = False
         world.start(machine)
-        if conduct is Conduct.FAILED_STARTUP:
+        if behaviour is ContainerBehaviour.FAILED_STARTUP:
             world.feed(machine, inputs.ProgramChanged(inputs.ProgramState.STARTING))
-        elif conduct is Conduct.ONLY_ERRORS:
+        elif behaviour is ContainerBehaviour.ONLY_ERRORS:
             # Nine of nine requests have failed.
             world.feed_later(machine, 2.0, inputs.ProcessSeen(ProcessReport(9, 9)))
-        elif conduct is Conduct.TERMINATED:
+        elif behaviour is ContainerBehaviour.TERMINATED:
             world.feed(machine, inputs.ProcessSeen(ProcessReport(may_vanish=True)))
         if is_web:
-            self._replaced_at_s = world.agenda.now_s + self._rng.uniform(*_LIFE_S)
+            self._replaced_at_s = world.agenda.now_s + self._rng.uniform(*_LIFETIME_S)
         return machine
 
     def _replace_web(self) -> None:
         world, web = self.world, self._containers[0]
         if web.node is not None and web.node.membership.operating is None:
-            self._replaced_at_s = world.agenda.now_s + _LIFE_S[0]  # it still waits for the store
+            self._replaced_at_s = (
+                world.agenda.now_s + _LIFETIME_S[0]
+            )  # it still waits for the store
             return
-        if self._conduct in (Conduct.KILLED, Conduct.TERMINATED):
+        if self._behaviour in (ContainerBehaviour.KILLED, ContainerBehaviour.TERMINATED):
             world.kill(web)
         else:
-            world.feed(web, inputs.Stop(leave=True, has_failed=not self._conduct.is_good))
+            world.feed(web, inputs.Stop(leave=True, has_failed=not self._behaviour.is_good))
         self._containers[0] = self._start(is_web=True)
 
     # --- time -------------------------------------------------------------------------------------
@@ -228,15 +235,20 @@ class Deploys:
         agenda = self.world.agenda
         end_s = agenda.now_s + duration_s
         while agenda.now_s < end_s and not until():
-            self.world.run_for(_LOOK_S)
-            is_lasting = self._conduct in (Conduct.STEADY, Conduct.ONLY_ERRORS)
+            self.world.run_for(_POLL_S)
+            is_lasting = self._behaviour in (
+                ContainerBehaviour.STEADY,
+                ContainerBehaviour.ONLY_ERRORS,
+            )
             if not is_lasting and agenda.now_s >= self._replaced_at_s:
                 self._replace_web()
-            self._catch_up()
-            if any(self._steps_taken()) and agenda.now_s < self._may_pass_at_s:
-                raise ViolationError(f"S51: {self.world.release} has passed: {self._conduct.name}")
+            self._run_due_contraction()
+            if any(self._irreversible_steps_taken()) and agenda.now_s < self._may_pass_at_s:
+                raise ViolationError(
+                    f"S51: {self.world.release} has passed: {self._behaviour.name}"
+                )
 
-    def _catch_up(self) -> None:
+    def _run_due_contraction(self) -> None:
         """Act as each member's SQL integration: run a due contraction, or report why it waits."""
         world, store, due = self.world, self.world.store, self.world.release.contractions
         seen = world.snapshot()
@@ -249,7 +261,7 @@ class Deploys:
                 world.feed(machine, inputs.ContractionWaits(wait.reason if wait else ""))
                 self._contracted = self._contracted if wait else due
 
-    def _steps_taken(self) -> list[bool]:
+    def _irreversible_steps_taken(self) -> list[bool]:
         """Return for each irreversible step of the deployed release whether it was taken."""
         release, record, taken = self.world.release, self.world.store.state.record, []
         if release.changes != self._proven.changes:

@@ -12,10 +12,10 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.world import World
 
 # How long a restart, a task or a downgrade may run before the operator aborts it.
-_OTHERS_MS = 15_000
+_LONG_ROLLOUT_MS = 15_000
 
 
-def help_out(world: World) -> None:
+def intervene(world: World) -> None:
     """Do once what a careful operator would do to get the simulated upgrade finished.
 
     That is to follow the first advice for each blocker, to start stopped nodes, and to upgrade the
@@ -28,7 +28,10 @@ def help_out(world: World) -> None:
     # Each remedy may change the advice, so read it again after each. `followed` keeps the loop from
     # acting on the same nodes twice, or from repeating a remedy that names no node.
     while True:
-        pairs = ((one.source, operator.first_way(one)) for one in operator.advice(operator.why()))
+        pairs = (
+            (advice.source, operator.first_remedy(advice))
+            for advice in operator.advice(operator.why())
+        )
         new = [(source, way) for source, way in pairs if way and way.act != Act.WAIT]
         if not (new := [pair for pair in new if (pair[1].nodes or pair[1]) not in followed]):
             break
@@ -49,7 +52,7 @@ def _end_long_rollout(world: World) -> None:
     rollout, now_ms = world.rollout, world.store.now_ms(world.agenda.now_s)
     if rollout is None or rollout.kind.can_be_rolled_back:
         return
-    if now_ms > rollout.started_at_ms + _OTHERS_MS:
+    if now_ms > rollout.started_at_ms + _LONG_ROLLOUT_MS:
         world.command(AbortRollout("operator"))
 
 

@@ -56,7 +56,7 @@ class JobRunner:
     def begin(self, machine: Machine, job: str, epoch: int) -> None:
         """Begin a job, which must run nowhere else and get a higher epoch than before."""
         self.world.narrate(f"{machine.name} begins the job {job} with epoch {epoch}")
-        if others := [run.machine for run in self._accountable if run.job == job]:
+        if others := [run.machine for run in self._unexcused_runs if run.job == job]:
             raise ViolationError(f"S60: {job} runs on {others[0].name} and on {machine.name}")
         last, this = self._last_runs.get(job, (0, "")), (epoch, machine.name)
         # A node may begin a job again within its own epoch. Any other start needs a higher one.
@@ -84,18 +84,18 @@ class JobRunner:
             ends_work = is_away or self.world.has_lease_lapsed(machine)
         else:
             ends_work = isinstance(effect, effects.RunTurnStep)
-        if ends_work and any(run.machine is machine for run in self._accountable):
+        if ends_work and any(run.machine is machine for run in self._unexcused_runs):
             raise ViolationError(f"S60: a job still runs on {machine.name} at {effect}")
 
     @property
-    def _accountable(self) -> list[Run]:
+    def _unexcused_runs(self) -> list[Run]:
         """The runs to which S60 applies.
 
         A frozen process cannot end its jobs, so its runs are exempt until it has had `ending_s` to
         do so.
         """
-        thawed_s = self.world.agenda.now_s - self.ending_s - 0.01
-        return [run for run in self.runs if run.machine.paused_until_s < thawed_s]
+        resumed_by_s = self.world.agenda.now_s - self.ending_s - 0.01
+        return [run for run in self.runs if run.machine.paused_until_s < resumed_by_s]
 
     def _watch(self, run: Run, began_s: float, pause_s: float) -> None:
         """Poll whether the attempt that begins at `began_s` has failed, and then report that.
@@ -104,7 +104,7 @@ class JobRunner:
         """
         agenda, machine = self.world.agenda, run.machine
 
-        def look() -> None:
+        def poll() -> None:
             if run.is_cancelled:
                 return
             if machine not in self.broken:
@@ -115,7 +115,7 @@ class JobRunner:
             self.world.feed(machine, failed)
 
         wait_s = max(0.0, began_s - agenda.now_s) + self.broken.get(machine, 1.0)
-        self.world.act_later(machine, wait_s, look)
+        self.world.act_later(machine, wait_s, poll)
 
     def _end(self, run: Run) -> None:
         self.world.narrate(f"{run.machine.name} has ended the job {run.job}")

@@ -23,9 +23,9 @@ from peerupgrade.lab.sim.machines.observed import TakenDown
 BUDGET = 1
 _ACTION_S = (0.2, 0.6)
 _STOP_S = 1.5
-_DEATHS = 0.05  # probability that the script dies, at each action
+_DEATH_CHANCE = 0.05  # probability that the script dies, at each action
 # The probability that the script misses the reply that grants its slot, and asks again.
-_LOST_ANSWERS = 0.2
+_LOST_REPLY_CHANCE = 0.2
 
 
 @dataclass(slots=True, eq=False)
@@ -46,27 +46,27 @@ class Orchestrator:
         slots = self.world.store.state.slots.values()
         adopted = next((slot.id for slot in slots if slot.by == self.name), None)
         machine = self.world.machines.get(adopted or "")
-        self._later(self._ask if machine is None else lambda: self._take(machine))
+        self._later(self._pick_node if machine is None else lambda: self._take_slot(machine))
 
     def _later(self, action: Callable[[], None]) -> None:
-        if self.rng.random() < _DEATHS:
+        if self.rng.random() < _DEATH_CHANCE:
             self.alive = False
         self.world.agenda.after(
             self.rng.uniform(*_ACTION_S), lambda: action() if self.alive else None
         )
 
-    def _ask(self) -> None:
+    def _pick_node(self) -> None:
         machines = [m for m in self.world.machines.values() if self._may_upgrade(m)]
         if not machines or not self.world.store.up:
-            self._later(self._ask)
+            self._later(self._pick_node)
             return
-        self._take(self.rng.choice(machines))
+        self._take_slot(self.rng.choice(machines))
 
-    def _take(self, machine: Machine) -> None:
-        given = self._is_given(machine) and self.rng.random() > _LOST_ANSWERS
+    def _take_slot(self, machine: Machine) -> None:
+        given = self._request_slot(machine) and self.rng.random() > _LOST_REPLY_CHANCE
         self._later((lambda: self._take_down(machine)) if given else self.begin)
 
-    def _is_given(self, machine: Machine) -> bool:
+    def _request_slot(self, machine: Machine) -> bool:
         """Ask the store for a machine's slot, and return whether the script has it."""
         if not self.world.store.up:
             return False
@@ -80,8 +80,8 @@ class Orchestrator:
 
     def _may_upgrade(self, machine: Machine) -> bool:
         # Leave out a second machine that uses the same name.
-        named = self.world.machines.get(machine.name) is machine
-        if machine.node is None or not named:
+        is_original = self.world.machines.get(machine.name) is machine
+        if machine.node is None or not is_original:
             return False
         installed = self.world.versions[machine.version]
         return installed == self.world.acting and machine.version + 1 < len(self.world.versions)
@@ -94,21 +94,21 @@ class Orchestrator:
         slot back.
         """
         world = self.world
-        if not self._is_given(machine):
+        if not self._request_slot(machine):
             self._later(self.begin)
         elif not self._may_upgrade(machine):
             # If the node does not operate, an earlier script may have taken it down with this slot.
             # The slot must then be kept until the node serves again.
             operates = any(node.id == machine.name for node in world.operating())
             outcome = SlotOutcome.UNUSED if operates else SlotOutcome.UP
-            self._later(lambda: self._wait_for(machine.name, outcome))
+            self._later(lambda: self._return_slot(machine.name, outcome))
         else:
             world.observe(world, TakenDown(machine))
             world.feed(machine, Stop(leave=self.rng.random() < 0.5))
             world.agenda.after(_STOP_S, lambda: _install(world, machine))
-            self._later(lambda: self._wait_for(machine.name))
+            self._later(lambda: self._return_slot(machine.name))
 
-    def _wait_for(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
+    def _return_slot(self, node_id: str, outcome: SlotOutcome = SlotOutcome.UP) -> None:
         """Give back the slot, and then continue with the next node.
 
         This is retried until the store accepts it, or no longer knows the slot. With the `outcome`
@@ -119,9 +119,9 @@ class Orchestrator:
             reply = self.world.execute(ReturnSlot(node_id, self.name, outcome), self.name)
             forgotten = isinstance(reply, Refused) and reply.rule == Rule.NO_SLOT
             if isinstance(reply, Done) or forgotten:
-                self._later(self._ask)
+                self._later(self._pick_node)
                 return
-        self._later(lambda: self._wait_for(node_id, outcome))
+        self._later(lambda: self._return_slot(node_id, outcome))
 
 
 def _install(world: Kernel, machine: Machine) -> None:

@@ -65,9 +65,9 @@ class Outages(Script):
         self._form()
         upgraded = self._machines[: rng.choice((0, 0, 1, world.config.nodes))]
         self._upgrade_and_die(upgraded, rng.choice(self._machines))
-        of_store = (partial(self._outage, []), self._cut_power, self._reboot_everything)
-        of_hosts = (self._reboot, self._restart, self._restart, self._join)
-        for fault in (rng.choice(of_store), *rng.choices(of_store + of_hosts * 2, k=3)):
+        store_faults = (partial(self._outage, []), self._cut_power, self._reboot_everything)
+        host_faults = (self._reboot, self._restart, self._restart, self._join)
+        for fault in (rng.choice(store_faults), *rng.choices(store_faults + host_faults * 2, k=3)):
             serving = list(filter(self._serves, self._machines))
             self._disks.update((machine, machine.disk) for machine in serving)
             fault()
@@ -84,7 +84,7 @@ class Outages(Script):
     def _start(self, machine: Machine) -> None:
         self._disks[machine] = machine.disk
         self.world.start(machine)
-        if machine.has_program:
+        if machine.is_embedded:
             self.world.feed(machine, ProcessSeen(ProcessReport(jobs=(JOB,))))
 
     @property
@@ -113,7 +113,7 @@ class Outages(Script):
         """Take the store down, and bring it and some machines back in any order."""
         world, store = self.world, self.world.store
         store.up = False
-        returns: list[Callable[[], None]] = [partial(self._start, one) for one in machines]
+        returns: list[Callable[[], None]] = [partial(self._start, machine) for machine in machines]
         how = self._rng.choice(("restart", "restart", "lose", "wipe")) if may_lose else "restart"
         returns.append(partial(self._store_returns, how))
         for action in self._rng.sample(returns, len(returns)):
@@ -173,7 +173,7 @@ class Outages(Script):
 
     def _serves(self, machine: Machine, world: Hosts | None = None) -> bool:
         world = world or self.world
-        if machine.node is None or not machine.has_program:
+        if machine.node is None or not machine.is_embedded:
             return world.programs.serves(machine)
         return serving_behaviour(machine.membership, world.clock_s(machine)) is not None
 
@@ -182,7 +182,7 @@ class Outages(Script):
         trial = Hosts(self.world.config, Random(0), lambda *_: None)
         trial.programs, trial.store.up = Programs(trial, trial.rng), False
         name, disk = machine.name, self._disks[machine]
-        trial.machines[name] = twin = Machine(name, machine.version, machine.has_program, disk=disk)
+        trial.machines[name] = twin = Machine(name, machine.version, machine.is_embedded, disk=disk)
         trial.start(twin)
         trial.run_for(_SOON_S)
         return self._serves(twin, trial)
@@ -201,14 +201,18 @@ class Outages(Script):
             if any(other.version == machine.version for other in serving):
                 require(f"{down} another host serves with its release")
             # A dead member with a newer release may be the only one to know of a raise (R74).
-            if machine in self._restarted and all(one.version <= machine.version for one in dead):
+            if machine in self._restarted and all(
+                other.version <= machine.version for other in dead
+            ):
                 require(f"{down} it has only been restarted")
 
     def _check_job(self) -> None:
-        nodes = [one.node for one in self._living if one.has_program and one.node]
+        nodes = [machine.node for machine in self._living if machine.is_embedded and machine.node]
         members = [node.membership for node in nodes if node.membership.registered]
         # Without its lock servers, the cluster has no master, and so cannot run the job.
-        if any(one.operating for one in members) and all(one.up for one in self.world.locks):
+        if any(membership.operating for membership in members) and all(
+            server.up for server in self.world.locks
+        ):
             self._coverage.note("S61")
             if not self.world.jobs.running:
                 require("S61: no node runs the job, although one could")

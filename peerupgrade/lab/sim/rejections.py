@@ -36,7 +36,11 @@ class Rejections:
         if rollout is not None and rollout.downgrade:
             # Note the releases that the downgrade takes away from the members.
             going = (member.turn_progress for member in members)
-            self._removed |= {one.before for one in going if one and one.version == rollout.version}
+            self._removed |= {
+                progress.before
+                for progress in going
+                if progress and progress.version == rollout.version
+            }
             self._removed = {release for release in self._removed if release > rollout.version}
         elif rollout is not None and not rollout.task:
             # A new rollout gives the release another chance, and its end decides again.

@@ -26,7 +26,6 @@ from peerupgrade.lab.sim.faults import (
     CUT_OFF,
     FAULTS,
     FIRST_FAULTS,
-    GIVEN_UP,
     HIDDEN_FAILOVER,
     LATER_FAULTS,
     LOST,
@@ -35,6 +34,7 @@ from peerupgrade.lab.sim.faults import (
     RARE_ARMED,
     RETIRED,
     SLOW_ROLLOUT,
+    TAKEOVER_ABORTED,
     Injection,
 )
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
@@ -43,7 +43,7 @@ from peerupgrade.lab.sim.world import World
 FAULTS_S = 40.0
 _UPGRADES_S = (7.0, 22.0)
 _SYNC_S = (0.2, 2.0)  # between two syncs of the store's disk or replica
-_ODDS = 0.4  # probability that a seed uses a kind of fault
+_FAULT_CHANCE = 0.4  # probability that a seed uses a kind of fault
 _TIMES_MAX = 4
 _CHECK = Check(name="errors", at_most=0.5, samples=3, interval_s=0.4)
 _PROBING = Probing(interval_s=0.3, failures=2, successes=1, wait_s=4.0)
@@ -53,7 +53,7 @@ _WRITES = 0.7  # share of worlds with shared data and hooks
 _PARTITIONS = (1, 1, 1, 2, 3, 5)
 _GOSSIP_S = (*(0.0,) * 9, 2.0, 2.0, 0.5)  # mostly none: gossip makes many events
 # The range for the number of traps at crash points in each seed.
-_ARMED = (6, 14)
+_TRAP_COUNT = (6, 14)
 
 # These seeds run containers on a platform.
 _PLATFORMS = (11, 9)
@@ -74,7 +74,7 @@ _TAKEOVERS = (17, 5)
 _TAKEOVER_FAULTS = re.compile(
     "node (killed$|paused)|program un|messages|pub/sub|master res|rollout|member retried|step of"
 )
-_GIVEN_UP_S = (3.0, 12.0, 21.0, 30.0)
+_TAKEOVER_ABORTED_S = (3.0, 12.0, 21.0, 30.0)
 
 # Most faults end before anyone could call a member dead. These seeds have long ones, during slow
 # rollouts, and their gossip is absent, working or broken.
@@ -84,7 +84,7 @@ _LIVENESS_FAULTS = re.compile(
     "|upgrades frozen|store (killed|out of)|server's clock"
 )
 _SLOW_ROLLOUT_S = (7.0, 14.0, 21.0)
-_MIXED = 0.2  # share of worlds in which some nodes do not check in
+_OLDER_NODES_SHARE = 0.2  # share of worlds in which some nodes do not check in
 
 # These seeds have few faults, so that the master gets as far as its rare decisions.
 _RARE_DECISIONS = (19, 14)
@@ -99,7 +99,7 @@ START, UPGRADE = "node started", "node upgraded"
 
 
 @dataclass(frozen=True, slots=True)
-class Happening:
+class PlannedEvent:
     """An event planned for a simulation: a node's start or upgrade, or a fault.
 
     `subject` names the machine concerned. It is "" if the machine is chosen at random when the
@@ -145,16 +145,16 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
     )
     prepares = frozenset(_draw_preparing(seed, nodes))
     names, rng = [f"n{index}" for index in range(nodes)], child(seed, "liveness")
-    older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _MIXED else ())
+    older = frozenset(rng.sample(names, nodes // 2) if rng.random() < _OLDER_NODES_SHARE else ())
     config = replace(config, prepares=prepares, checks_in=checks_in, older=older)
     # Without `checks_in`, a kept seed from before check-ins is replayed. Here and in `draw_plan`,
     # it must get none of the features that were added later.
-    config = replace(config, anonymous=checks_in and _is_among(seed, _ANONYMOUS))
-    if _is_among(seed, _PLATFORMS):
+    config = replace(config, anonymous=checks_in and _is_in_group(seed, _ANONYMOUS))
+    if _is_in_group(seed, _PLATFORMS):
         config = replace(config, bake_s=3.0, lease_s=4.0, gossip_s=0.0, partitions=1, checks=())
-    elif _is_among(seed, _TAKEOVERS):
+    elif _is_in_group(seed, _TAKEOVERS):
         config = replace(config, takes_over=True)
-    elif checks_in and _is_among(seed, _LIVENESS):
+    elif checks_in and _is_in_group(seed, _LIVENESS):
         gossip_s, blocked = rng.choice(((0.0, 0), (0.5, 0), (0.5, 1), (0.5, nodes)))
         config = replace(
             config, gossip_s=gossip_s, gossip_blocked=frozenset(rng.sample(names, blocked))
@@ -162,7 +162,7 @@ def draw_config(seed: int, nodes: int, *, checks_in: bool = True) -> WorldConfig
     return config if writes else replace(config, before=(), migrations=())
 
 
-def _is_among(seed: int, seeds: tuple[int, int]) -> bool:
+def _is_in_group(seed: int, seeds: tuple[int, int]) -> bool:
     divisor, remainder = seeds
     return seed % divisor == remainder
 
@@ -175,7 +175,7 @@ def _draw_preparing(seed: int, nodes: int) -> Iterator[str]:
                 yield f"n{index}"
 
 
-def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happening]:
+def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[PlannedEvent]:
     """Choose the starts, upgrades and faults of a simulation from its seed.
 
     Each seed uses only some kinds of faults, each several times (swarm testing).
@@ -186,19 +186,19 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
         drawn.append((START, rng.uniform(0.0, 1.0), f"n{index}"))
         drawn.append((UPGRADE, rng.uniform(*_UPGRADES_S), f"n{index}"))
     for kind in FIRST_FAULTS:
-        times = rng.randint(1, _TIMES_MAX) if rng.random() < _ODDS else 0
+        times = rng.randint(1, _TIMES_MAX) if rng.random() < _FAULT_CHANCE else 0
         if kind == "crash point armed":
-            times = rng.randint(*_ARMED)
+            times = rng.randint(*_TRAP_COUNT)
         drawn += [(kind, rng.uniform(1.0, FAULTS_S), "") for _ in range(times)]
     plan = [
-        Happening(number, kind, at_s, rng.getrandbits(64), subject)
+        PlannedEvent(number, kind, at_s, rng.getrandbits(64), subject)
         for number, (kind, at_s, subject) in enumerate(drawn)
     ]
     plan += list(_draw_later_faults(seed, len(plan)))
-    if checks_in and _is_among(seed, _ANONYMOUS):
+    if checks_in and _is_in_group(seed, _ANONYMOUS):
         times_s = [rng.uniform(1.0, FAULTS_S) for _ in range(rng.randint(1, _TIMES_MAX))]
         plan += _at_times(HIDDEN_FAILOVER, times_s, len(plan), rng)
-    if _is_among(seed, _PLATFORMS):
+    if _is_in_group(seed, _PLATFORMS):
         kept = [event for event in plan if not event.is_fault or _PLATFORM_FAULTS.match(event.kind)]
         if checks_in and (arming := child(seed, RARE_ARMED)).random() < _ARMS_BAKES:
             last = len(plan) + len(_PUT_BACK_S)
@@ -206,34 +206,36 @@ def draw_plan(seed: int, nodes: int, *, checks_in: bool = True) -> list[Happenin
         if child(seed, PUT_BACK_IN_BAKE).random() >= _PUTS_BACK:
             return kept + _at_times(CRASH_LOOP, (rng.uniform(*_CRASH_LOOP_S),), len(plan), rng)
         return kept + _at_times(PUT_BACK_IN_BAKE, _PUT_BACK_S, len(plan), rng)
-    if _is_among(seed, _TAKEOVERS):
-        return _only(_TAKEOVER_FAULTS, plan) + _at_times(GIVEN_UP, _GIVEN_UP_S, len(plan), rng)
-    if checks_in and _is_among(seed, _LIVENESS):
+    if _is_in_group(seed, _TAKEOVERS):
+        return _only(_TAKEOVER_FAULTS, plan) + _at_times(
+            TAKEOVER_ABORTED, _TAKEOVER_ABORTED_S, len(plan), rng
+        )
+    if checks_in and _is_in_group(seed, _LIVENESS):
         kept = _only(_LIVENESS_FAULTS, plan)
         fault = _at_times(rng.choice((LOST, CUT_OFF)), (rng.uniform(6.0, 20.0),), len(plan), rng)
         return kept + fault + _at_times(SLOW_ROLLOUT, _SLOW_ROLLOUT_S, len(plan) + 1, rng)
-    if checks_in and _is_among(seed, _RARE_DECISIONS):
+    if checks_in and _is_in_group(seed, _RARE_DECISIONS):
         return _only(_RARE_DECISION_FAULTS, plan) + [
-            Happening(number, kind, at_s, rng.getrandbits(64))
+            PlannedEvent(number, kind, at_s, rng.getrandbits(64))
             for number, (kind, at_s) in enumerate(_AIMED_S.items(), len(plan))
         ]
     return plan
 
 
-def _only(faults: re.Pattern[str], plan: Sequence[Happening]) -> list[Happening]:
+def _only(faults: re.Pattern[str], plan: Sequence[PlannedEvent]) -> list[PlannedEvent]:
     """Keep the starts of the nodes, and the faults whose names match."""
     return [event for event in plan if event.kind == START or faults.match(event.kind)]
 
 
-def _at_times(kind: str, times_s: Sequence[float], number: int, rng: Random) -> list[Happening]:
+def _at_times(kind: str, times_s: Sequence[float], number: int, rng: Random) -> list[PlannedEvent]:
     """Plan a fault of one kind at each of these times, numbered from `number` on."""
     return [
-        Happening(number + index, kind, at_s, rng.getrandbits(64))
+        PlannedEvent(number + index, kind, at_s, rng.getrandbits(64))
         for index, at_s in enumerate(times_s)
     ]
 
 
-def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
+def _draw_later_faults(seed: int, number: int) -> Iterator[PlannedEvent]:
     """Plan faults of the kinds that were added to the simulator later (`LATER_FAULTS`).
 
     The planned events are numbered from `number` on. Each kind has a random generator of its own,
@@ -241,50 +243,52 @@ def _draw_later_faults(seed: int, number: int) -> Iterator[Happening]:
     """
     for kind in LATER_FAULTS:
         rng = child(seed, kind)
-        times = rng.randint(1, _TIMES_MAX) if rng.random() < _ODDS else 0
+        times = rng.randint(1, _TIMES_MAX) if rng.random() < _FAULT_CHANCE else 0
         for _ in range(times):
-            yield Happening(number, kind, rng.uniform(1.0, FAULTS_S), rng.getrandbits(64))
+            yield PlannedEvent(number, kind, rng.uniform(1.0, FAULTS_S), rng.getrandbits(64))
             number += 1
 
 
 @dataclass(slots=True)
-class Director:
+class PlanRunner:
     """Carries out the planned starts, upgrades and faults of a simulation, and records them."""
 
     world: World
-    plan: Sequence[Happening]
+    plan: Sequence[PlannedEvent]
     fired: Counter[str] = field(default_factory=Counter)
-    happened: list[Happening] = field(default_factory=list)
+    happened: list[PlannedEvent] = field(default_factory=list)
 
     def play(self) -> None:
         """Run the first `FAULTS_S` of the simulation, in which the planned events happen."""
         agenda = self.world.agenda
-        for happening in self.plan:
-            agenda.at(happening.at_s, partial(self._happen, happening))
+        for event in self.plan:
+            agenda.at(event.at_s, partial(self._run_event, event))
         self._sync(Random(self.world.rng.getrandbits(64)))
         agenda.run_until(FAULTS_S)
 
-    def _happen(self, happening: Happening) -> None:
+    def _run_event(self, event: PlannedEvent) -> None:
         world = self.world
         if world.faults_ended:  # a replay has ended them early
             return
-        match happening.kind:
+        match event.kind:
             case "node started":
-                world.start(world.add(happening.subject, world.config.first_version))
+                world.start(world.add(event.subject, world.config.first_version))
                 done = True
             case "node upgraded":
-                done = self._upgrade(happening.subject)
+                done = self._upgrade(event.subject)
             case kind:
                 world.narrate(f"fault: {kind}")
-                done = FAULTS[kind](Injection(world, Random(happening.seed))) is not False
+                done = FAULTS[kind](Injection(world, Random(event.seed))) is not False
         if done:
-            self.fired[happening.kind] += 1
-            self.happened.append(happening)
+            self.fired[event.kind] += 1
+            self.happened.append(event)
 
     def _upgrade(self, name: str) -> bool:
         """Restart a machine with the second release; return False if it is gone or has that."""
         machines = self.world.machines.values()
-        machine = next((one for one in machines if one.place.partition("-")[0] == name), None)
+        machine = next(
+            (machine for machine in machines if machine.place.partition("-")[0] == name), None
+        )
         newer = self.world.config.first_version + 1
         if machine is None or machine.version >= newer:
             return False

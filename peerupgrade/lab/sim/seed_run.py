@@ -18,26 +18,33 @@ from random import Random
 
 from peerupgrade.core.membership.health import STEADY_S
 from peerupgrade.core.model.service import is_drained
-from peerupgrade.lab.sim.advice.following import Following, Moments, Story
+from peerupgrade.lab.sim.advice.following import AdviceFollower, AdviceMoments, Story
 from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.clock_steps import ClockSteps
 from peerupgrade.lab.sim.deploys import Deploys
-from peerupgrade.lab.sim.finishing import help_out
+from peerupgrade.lab.sim.finishing import intervene
 from peerupgrade.lab.sim.formats.story import draw_story
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.outages import Outages
 from peerupgrade.lab.sim.peers.story import PeerStory
+from peerupgrade.lab.sim.previous_release_check import PreviousReleaseCheck
 from peerupgrade.lab.sim.releases.awkward import Awkward
 from peerupgrade.lab.sim.releases.by_hand import ByHand
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.releases.unattended import Unattended
-from peerupgrade.lab.sim.seed_plan import START, Director, Happening, child, draw_config, draw_plan
+from peerupgrade.lab.sim.seed_plan import (
+    START,
+    PlannedEvent,
+    PlanRunner,
+    child,
+    draw_config,
+    draw_plan,
+)
 from peerupgrade.lab.sim.several_programs import story as several_programs
-from peerupgrade.lab.sim.way_back import WayBack
 from peerupgrade.lab.sim.world import World
 from peerupgrade.testing.shrink import shortest_failure
 
@@ -46,7 +53,7 @@ HEAL_S = 60.0
 # The extra time on an anonymous store, where each of up to three raises waits six seconds (R63).
 _ANONYMOUS_S = 20.0
 # How long the cluster is left alone before an operator helps.
-_ALONE_S = 8.0
+_UNAIDED_S = 8.0
 _HELP_EVERY_S = 4.0
 
 
@@ -75,7 +82,7 @@ class SeedResult:
     sprung: Counter[str] = field(default_factory=Counter)
     exercised: Counter[str] = field(default_factory=Counter)
     followed: set[tuple[str, str, str]] = field(default_factory=set)
-    happened: list[Happening] = field(default_factory=list)
+    happened: list[PlannedEvent] = field(default_factory=list)
     trace: list[str] = field(default_factory=list)
     story: list[str] = field(default_factory=list)
     digest: str = ""
@@ -85,12 +92,14 @@ class _Upgrade:
     """The story of an upgrade under the planned faults."""
 
     def __init__(
-        self, seed: int, config: WorldConfig, plan: list[Happening], *, tracing: bool
+        self, seed: int, config: WorldConfig, plan: list[PlannedEvent], *, tracing: bool
     ) -> None:
-        self.way_back = WayBack(Checker())
-        self.world = World(config, child(seed, "world"), self.way_back.observe, tracing=tracing)
-        self.director = Director(self.world, plan)
-        self.play = self.director.play
+        self.previous_release = PreviousReleaseCheck(Checker())
+        self.world = World(
+            config, child(seed, "world"), self.previous_release.observe, tracing=tracing
+        )
+        self.plan_runner = PlanRunner(self.world, plan)
+        self.play = self.plan_runner.play
 
 
 def _scenario(rng: Random, coverage: Coverage, *, tracing: bool) -> Story:
@@ -122,7 +131,7 @@ def _stories(seed: int) -> list[str]:
     return [*names[:-3], names[-3 + seed % 3]]
 
 
-def made_again(name: str, seed: int, *, tracing: bool = False) -> Story:
+def recreate_story(name: str, seed: int, *, tracing: bool = False) -> Story:
     """Create a seed's story again for a replay, which does not count towards the coverage."""
     return STORIES[name](child(seed, name), Coverage(), tracing=tracing)
 
@@ -159,24 +168,28 @@ def run_seed(
     expected = min(config.bootstrap_expect, started)
     config = replace(config, bootstrap_expect=expected, partitions=partitions or config.partitions)
     make = partial(_Upgrade, seed, config, plan, tracing=tracing)
-    upgrade, moments = make(), Moments()
-    world, director, checker = upgrade.world, upgrade.director, upgrade.way_back.checker
+    upgrade, moments = make(), AdviceMoments()
+    world, plan_runner, checker = (
+        upgrade.world,
+        upgrade.plan_runner,
+        upgrade.previous_release.checker,
+    )
     outcome, worlds = SeedResult(seed), [world]
     try:
         if not alone:
             moments.watch(make, upgrade)
         upgrade.play()
-        world.agenda.look = None
+        world.agenda.inspect = None
         outcome.problem = _converge(world)
-        upgrade.way_back.check(config, child(seed, "way back"))
+        upgrade.previous_release.check(config, child(seed, "way back"))
         for name in () if outcome.problem or alone else _stories(seed):
             story = STORIES[name](child(seed, name), checker.coverage, tracing=tracing)
             worlds.append(story.world)
-            moments.watch(partial(made_again, name, seed, tracing=tracing), story)
+            moments.watch(partial(recreate_story, name, seed, tracing=tracing), story)
             story.play()
         if not (outcome.problem or alone):
             rng = child(seed, "advice")
-            following = Following(moments.replay(rng), rng, checker.coverage)
+            following = AdviceFollower(moments.replay(rng), rng, checker.coverage)
             worlds.append(following.world)
             outcome.followed = following.pairs
             following.play()
@@ -191,8 +204,8 @@ def run_seed(
     outcome.events = world.agenda.count
     outcome.simulated_s = world.agenda.now_s
     outcome.raises = checker.raises
-    outcome.fired, outcome.sprung = director.fired, world.sprung
-    outcome.exercised, outcome.happened = checker.coverage.exercised, director.happened
+    outcome.fired, outcome.sprung = plan_runner.fired, world.sprung
+    outcome.exercised, outcome.happened = checker.coverage.exercised, plan_runner.happened
     for played in worlds:
         outcome.trace += played.trace
         outcome.story += played.story
@@ -214,7 +227,7 @@ def shrink_seed(seed: int, nodes: int) -> SeedResult:
         problem = run_seed(seed, nodes, keep=frozenset(numbers)).problem
         return problem.partition(":")[0] == failed.problem.partition(":")[0]
 
-    keep = shortest_failure(sorted(happening.number for happening in failed.happened), fails)
+    keep = shortest_failure(sorted(event.number for event in failed.happened), fails)
     return run_seed(seed, nodes, tracing=True, keep=frozenset(keep))
 
 
@@ -230,16 +243,18 @@ def _converge(world: World) -> str:
     heal_s = HEAL_S + (_ANONYMOUS_S if world.config.anonymous else 0.0)
     deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
     extension_s = 2 * STEADY_S
-    next_help_s = world.agenda.now_s + _ALONE_S
+    next_help_s = world.agenda.now_s + _UNAIDED_S
     while world.agenda.now_s < deadline_s:
         world.agenda.run_until(min(next_help_s, deadline_s))
         if _has_converged(world):
             return ""
-        help_out(world)
+        intervene(world)
         next_help_s += _HELP_EVERY_S
         if world.sprung.total() > sprung:
             deadline_s, sprung = world.agenda.now_s + heal_s, world.sprung.total()
-        has_crashed = any(one.node and one.node.prober.exits for one in world.machines.values())
+        has_crashed = any(
+            machine.node and machine.node.prober.exits for machine in world.machines.values()
+        )
         rolls_back = world.rollout is not None and world.rollout.rollback
         if world.agenda.now_s >= deadline_s and (rolls_back or has_crashed):
             deadline_s, extension_s = deadline_s + extension_s, 0.0
@@ -283,6 +298,7 @@ def _is_gossip_consistent(world: World) -> bool:
     return all(
         gossip.roster.present == everyone
         and gossip.roster.digest == gossips[0].roster.digest
-        and truth == {one: gossip.shown(gossip.roster.heartbeats[one]).operating for one in truth}
+        and truth
+        == {name: gossip.shown(gossip.roster.heartbeats[name]).operating for name in truth}
         for gossip in gossips
     )

@@ -42,11 +42,11 @@ from peerupgrade.lab.sim.rejections import Rejections
 from peerupgrade.lab.sim.story import of_effect, outcome
 
 # The share of embedded nodes, and their minimum number. Only they can convert shared data.
-_PROGRAMS, _PROGRAMS_MIN = 0.6, 2
-_INSTALLS = 0.85  # share of nodes that install in a rollout
+_EMBEDDED_SHARE, _EMBEDDED_MIN = 0.6, 2
+_INSTALLING_SHARE = 0.85  # share of nodes that install in a rollout
 # Every third start of a container is a server's worker. A random draw would change kept seeds.
-_WORKERS = 3
-_OBSERVES = 0.3  # share of observers on a platform
+_WORKER_EVERY = 3
+_OBSERVER_SHARE = 0.3  # share of observers on a platform
 _PROBE_S = (0.001, 0.1)
 
 
@@ -77,29 +77,31 @@ class World(Kernel):
 
     def add(self, name: str, version: int) -> Machine:
         """Add a machine with random traits and the release of this index, without starting it."""
-        has_program = len(self.machines) < _PROGRAMS_MIN or self.rng.random() < _PROGRAMS
+        is_embedded = len(self.machines) < _EMBEDDED_MIN or self.rng.random() < _EMBEDDED_SHARE
         drift = self.rng.uniform(0.999, 1.001)
-        installs = self.rng.random() < _INSTALLS
-        machine = Machine(name, version, has_program, name, drift=drift, installs=installs)
+        installs = self.rng.random() < _INSTALLING_SHARE
+        machine = Machine(name, version, is_embedded, name, drift=drift, installs=installs)
         if self.config.bake_s:
-            machine.has_program = True
-            machine.observes = len(self.machines) >= _PROGRAMS_MIN and self.rng.random() < _OBSERVES
+            machine.is_embedded = True
+            machine.observes = (
+                len(self.machines) >= _EMBEDDED_MIN and self.rng.random() < _OBSERVER_SHARE
+            )
         self.machines[name] = machine
         return machine
 
     def start(self, machine: Machine) -> None:
         """Start the node on a simulated machine, with the installed release."""
-        if self.config.bake_s and machine.life:
+        if self.config.bake_s and machine.pid:
             self._replace_container(machine)
-        machine.life += 1
+        machine.pid += 1
         machine.backlog.clear()
-        machine.placing, machine.receipts, machine.witnessed = None, {}, ()
+        machine.layout_record, machine.receipts, machine.witnessed = None, {}, ()
         if machine.disk.record is None:
             machine.switched_to = None
         machine.paused_until_s = 0.0
         machine.watching = False
         installed, gossip_s = self.versions[machine.version], self.config.gossip_s
-        has_hooks = machine.has_program and not machine.observes
+        has_hooks = machine.is_embedded and not machine.observes
         config = NodeConfig(
             id=machine.name,
             installed=installed,
@@ -107,12 +109,12 @@ class World(Kernel):
             lowest_level=machine.levels[0],
             highest_level=machine.levels[1],
             lease_s=self.config.lease_s,
-            has_own_program=machine.has_program,
+            has_own_program=machine.is_embedded,
             bootstrap_expect=self.config.bootstrap_expect,
             partitions=self.config.partitions,
             gossip=machine.place if gossip_s else "",
             collections=(
-                {COLLECTION: formats(self, machine.version)} if machine.has_program else {}
+                {COLLECTION: formats(self, machine.version)} if machine.is_embedded else {}
             ),
             reversible={},
             takes_job_locks=True,
@@ -120,11 +122,11 @@ class World(Kernel):
             ephemeral=bool(self.config.bake_s),
             bake_ms=round(self.config.bake_s * 1000),
             observes=machine.observes,
-            is_worker=bool(self.config.bake_s) and machine.life % _WORKERS == 0,
+            is_worker=bool(self.config.bake_s) and machine.pid % _WORKER_EVERY == 0,
             installs=machine.installs,
             restarts=machine.installs,
-            takes_over=self.config.takes_over and not machine.has_program,
-            has_lasting_switches=self.config.lasting_switches and not machine.has_program,
+            takes_over=self.config.takes_over and not machine.is_embedded,
+            has_lasting_switches=self.config.lasting_switches and not machine.is_embedded,
             prepares=machine.name in self.config.prepares,
         )
         is_older = machine.place in self.config.older
@@ -137,7 +139,7 @@ class World(Kernel):
             machine.disk,
             Random(self.rng.getrandbits(64)),
             probing=self.config.probing,
-            supervision=None if machine.has_program else self.config.supervision,
+            supervision=None if machine.is_embedded else self.config.supervision,
             checks=self.config.checks,
             gossiping=gossiping if gossip_s else None,
             on_left_out=evaluate_anyway,
@@ -146,7 +148,7 @@ class World(Kernel):
         self.expect_report(machine)
         self.observe(self, NodeStarted(machine))
         machine.operations = GuardedOperations()
-        if machine.has_program:
+        if machine.is_embedded:
             self.application.begin(machine)
         self.feed(machine, inputs.Start())
         self.network.subscribe(machine, members=False)
@@ -166,7 +168,7 @@ class World(Kernel):
 
     def _replace_container(self, machine: Machine) -> None:
         """Give a machine a new name and an empty disk, as when its container is replaced."""
-        machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.life}"
+        machine.name = machine.place = f"{machine.name.partition('-')[0]}-{machine.pid}"
         machine.disk = effects.PersistedState()
         # A new dictionary, because the caller may be iterating over the machines.
         self.machines = {other.name: other for other in self.machines.values()}
@@ -320,7 +322,7 @@ class World(Kernel):
         """
         self.narrate("the faults stop")
         self.faults_ended = True
-        self.network.calm()
+        self.network.heal()
         for orchestrator in self.orchestrators.values():
             orchestrator.alive = False
         self.bad_release = None
@@ -343,7 +345,7 @@ class World(Kernel):
         for machine in self.machines.values():
             machine.callback_fails = machine.hook_fails = machine.step_fails = 0
             machine.callback_hangs_s = 0.0
-            machine.install_ends = None
+            machine.install_offset = None
             machine.disk_full = machine.codec_fails = machine.unhealthy = False
             link = machine.link
             link.end_delay(self.agenda.now_s)
@@ -378,12 +380,12 @@ class World(Kernel):
     def repair(self, machines: Sequence[Machine]) -> None:
         """Remove the faults that the machines have of their own."""
         for machine in machines:
-            if machine.is_spoiled and machine.node is not None:
+            if machine.is_corrupt and machine.node is not None:
                 self.install_by_hand(machine, self.config.versions[machine.version])
 
     def install_by_hand(self, machine: Machine, version: str) -> None:
         """Install a release completely, and start the node with it."""
-        machine.spoiled = None
+        machine.corrupt_release = None
         self.restart(machine, self.config.versions.index(version))
 
     def run_for(self, duration_s: float, until: Callable[[], bool] = lambda: False) -> bool:

@@ -15,8 +15,8 @@ from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.lab import invariants
 from peerupgrade.lab.sim.checks import judging
-from peerupgrade.lab.sim.explorer.manual_cluster import ClusterConfig, ManualCluster, _taken
-from peerupgrade.lab.sim.explorer.manual_host import Draws, Host, Move, numbered
+from peerupgrade.lab.sim.explorer.manual_cluster import ClusterConfig, ManualCluster, _take_at
+from peerupgrade.lab.sim.explorer.manual_host import DeterministicRng, Host, Move, numbered
 from peerupgrade.lab.sim.redis_servers import SimLockServer
 from tests.support.values import replace
 
@@ -113,7 +113,7 @@ class SceneCluster(ManualCluster):
         self.ended_steps = set()  # turn, step and attempt of every step that has run
 
     def add(self, name, installed, lowest):
-        self.hosts[name] = SceneHost(name, installed, lowest, Draws(len(self.hosts) + 1))
+        self.hosts[name] = SceneHost(name, installed, lowest, DeterministicRng(len(self.hosts) + 1))
         self._owned |= {name}
 
     def _new_node(self, host, config):
@@ -122,7 +122,7 @@ class SceneCluster(ManualCluster):
         config = replace(config, steps=steps, installs=own.installs, takes_over=own.takes_over)
         config = replace(config, restarts=own.restarts, prepares=own.prepares)
         lock = MastershipConfig(own.lock_servers, own.ttl_s)
-        return NodeCore(config, lock, host.disk, host.draws, probing=own.probing, checks=own.checks)
+        return NodeCore(config, lock, host.disk, host.rng, probing=own.probing, checks=own.checks)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -136,12 +136,12 @@ class SceneCluster(ManualCluster):
         host = self._own(event.host)
         match event.kind:
             case "lock":
-                call, host.locking = _taken(host.locking, event.which)
+                call, host.locking = _take_at(host.locking, event.which)
                 vote = self._vote(call)
                 if host.node is not None:
                     host.votes += (vote,)
             case "voted":
-                vote, host.votes = _taken(host.votes, event.which)
+                vote, host.votes = _take_at(host.votes, event.which)
                 self._feed(host, vote)
             case "stepped":
                 self._finish_turn_step(host)

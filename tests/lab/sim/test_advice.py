@@ -8,22 +8,22 @@ import pytest
 from peerupgrade.api import concerns
 from peerupgrade.core.explain import missing_members, why
 from peerupgrade.core.rollout import offers
-from peerupgrade.lab.sim.advice.following import Following, Moments
+from peerupgrade.lab.sim.advice.following import AdviceFollower, AdviceMoments
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.seed_plan import child
-from peerupgrade.lab.sim.seed_run import STORIES, made_again, run_seed
+from peerupgrade.lab.sim.seed_run import STORIES, recreate_story, run_seed
 
 
 def follow(story, seed, times=2):
     """Follow the advice from moments of a story, and return what was followed."""
-    make, moments, pairs = partial(made_again, story, seed), Moments(), set()
+    make, moments, pairs = partial(recreate_story, story, seed), AdviceMoments(), set()
     played = make()
     moments.watch(make, played)
     played.play()
     for time in range(times):
         rng = child(seed, f"advice{time}")
-        following = Following(moments.replay(rng), rng, Coverage())
+        following = AdviceFollower(moments.replay(rng), rng, Coverage())
         following.play()
         pairs |= following.pairs
     return pairs
@@ -36,8 +36,8 @@ def test_the_advice_leads_through(story):
 
 
 def test_looking_does_not_change_a_story():
-    watched, alone = (made_again("by hand", 1, tracing=True) for _ in range(2))
-    Moments().watch(None, watched)
+    watched, alone = (recreate_story("by hand", 1, tracing=True) for _ in range(2))
+    AdviceMoments().watch(None, watched)
     watched.play()
     alone.play()
     assert watched.world.trace == alone.world.trace

@@ -8,7 +8,7 @@ from peerupgrade.core.messages.inputs import SetAway, Stop
 from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.ways import Act
 from peerupgrade.core.rollout.downgrade import StartDowngrade
-from peerupgrade.lab.sim.advice.following import Following
+from peerupgrade.lab.sim.advice.following import AdviceFollower
 from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from tests.lab.sim.test_outages import NEW, OLD, Cluster, lost_raise, stuck
@@ -36,7 +36,7 @@ def upgraded(**config):
     return cluster
 
 
-def first_way(cluster):
+def first_remedy(cluster):
     operator = Operator(cluster)
     return operator.advice(operator.why())[0].ways[0]
 
@@ -47,7 +47,7 @@ def test_the_advised_rollback_lets_every_host_serve_and_holds_no_later_upgrade(p
     deploy(cluster, "abc", OLD)
     cluster.run(600.0)
     assert cluster.serving == {}  # the acting version never falls by itself
-    way = first_way(cluster)
+    way = first_remedy(cluster)
     assert (way.act, way.arguments, way.condition) == (Act.ROLLBACK, ("1.0",), "")
     Operator(cluster).follow("why", way)
     cluster.run(10.0)
@@ -93,14 +93,14 @@ def test_the_advice_leads_to_one_release_on_every_living_host(dead, seed):
     cluster = upgraded()
     cluster.crash(dead)
     deploy(cluster, "abc".removesuffix(dead), OLD)
-    Following(cluster, Random(seed), Coverage()).play()
+    AdviceFollower(cluster, Random(seed), Coverage()).play()
 
 
 def test_a_single_outdated_host_is_no_reason_for_a_rollback():
     cluster = upgraded()
     deploy(cluster, "a", OLD)
     cluster.run(15.0)
-    assert first_way(cluster).act == Act.INSTALL
+    assert first_remedy(cluster).act == Act.INSTALL
 
 
 @ON_STOP

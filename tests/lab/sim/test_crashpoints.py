@@ -6,7 +6,7 @@ from peerupgrade.core.messages import effects, requests
 from peerupgrade.core.messages.effects import CallLock, CallStore, Requester
 from peerupgrade.core.messages.locks import AcquireLock
 from peerupgrade.core.messages.requests import Commit
-from peerupgrade.lab.sim.crashpoints import CRASH_POINTS, DEEDS, deed
+from peerupgrade.lab.sim.crashpoints import ACTIONS, CRASH_POINTS, action_name
 from tests.core.builders import record
 from tests.support.values import field_names
 
@@ -57,19 +57,19 @@ def any_of(kind):
 
 def test_every_effect_and_request_is_a_crash_point_or_has_no_effects():
     for kind in set(get_args(effects.Effect)) - set(PASSING):
-        assert deed(any_of(kind)) in DEEDS
+        assert action_name(any_of(kind)) in ACTIONS
     for kind in set(get_args(requests.Request)) - {Commit, *NOT_A_NODES, *READS, *OF_JOBS}:
-        assert deed(CallStore(Requester.MEMBERSHIP, any_of(kind), 1)) in DEEDS
+        assert action_name(CallStore(Requester.MEMBERSHIP, any_of(kind), 1)) in ACTIONS
     for kind in READS:
-        assert deed(CallStore(Requester.MEMBERSHIP, any_of(kind), 1)) == ""
+        assert action_name(CallStore(Requester.MEMBERSHIP, any_of(kind), 1)) == ""
 
 
 def test_commits_and_locks_have_specific_names():
     commit = Commit("token", 1, 1, 1, record(), "raised", "")
-    assert deed(CallStore(Requester.MASTER, commit, 1)) == "commit raised"
-    assert deed(CallLock(0, AcquireLock("token", 1000), 1)) == "lock acquire"
+    assert action_name(CallStore(Requester.MASTER, commit, 1)) == "commit raised"
+    assert action_name(CallLock(0, AcquireLock("token", 1000), 1)) == "lock acquire"
 
 
 def test_each_point_exists_before_and_after():
-    assert len(CRASH_POINTS) == 2 * len(DEEDS) == len(set(CRASH_POINTS))
+    assert len(CRASH_POINTS) == 2 * len(ACTIONS) == len(set(CRASH_POINTS))
     assert {"before persist", "after commit floor"} <= set(CRASH_POINTS)

@@ -16,9 +16,9 @@ WORLDS = {
     "no fault": Config(),
     "a crash": Config(faults=Faults(crashes=1)),
     "a pause": Config(nodes=2, faults=Faults(pauses=1)),
-    "a failover": Config(faults=Faults(losses=1), swift=True, lost_writes=1),
+    "a failover": Config(faults=Faults(losses=1), restarts_at_once=True, lost_writes=1),
     "a restart that lost writes": Config(
-        nodes=2, faults=Faults(losses=1), with_replica=False, swift=True
+        nodes=2, faults=Faults(losses=1), with_replica=False, restarts_at_once=True
     ),
     "hanging subscriptions": Config(nodes=2, faults=Faults(stalls=1)),
     "a node put back": Config(nodes=2, faults=Faults(put_backs=1)),
@@ -26,14 +26,14 @@ WORLDS = {
     "a raise sent ahead": Config(
         nodes=2,
         faults=Faults(stalls=1, put_backs=1),
-        swift=True,
+        restarts_at_once=True,
         with_replica=False,
         begins_before="floor",
     ),
     "a probation": Config(
         nodes=2,
         faults=Faults(put_backs=1),
-        swift=True,
+        restarts_at_once=True,
         probation=True,
         begins_before="probation due",
     ),

@@ -108,7 +108,7 @@ class Story(Script):
         self.order(StartRollout(self.world.versions[release], OPERATOR, "", Strategy(**strategy)))
 
     def ends_with(self, release):
-        assert self.until(self._has_stopped, 1000.0)
+        assert self.until(self._has_ended_or_paused, 1000.0)
         return self.rollout is None and self.until(partial(self.serve, release), MINUTE_S)
 
     def why(self):
@@ -225,7 +225,7 @@ def test_so_do_programs_that_need_only_one_of_their_nodes(needed):
     story = Story(starts_s={NEW: SLOW_S}, needed=(needed,))
     story.start(NEW)
     # Until the dependence has been seen, the failure of an upgraded node pauses the rollout.
-    while story.until(story._has_stopped, 1000.0) and story.rollout is not None:
+    while story.until(story._has_ended_or_paused, 1000.0) and story.rollout is not None:
         story.wait(30.0)
         story.order(ResumeRollout(OPERATOR))
     story.wait(30.0)
@@ -305,7 +305,7 @@ def test_a_disk_of_an_older_release_knows_nothing_of_the_probes_and_holds_nothin
 def test_a_skip_still_overrules_the_probes_of_a_node_in_a_rollout():
     story = Story(failing={("n1", NEW)})
     story.start(NEW)
-    assert story.until(story._has_stopped, 1000.0)
+    assert story.until(story._has_ended_or_paused, 1000.0)
     story.order(SkipNode("n1", OPERATOR))
     assert story.until(partial(story.acts_at, NEW))
 

@@ -31,7 +31,7 @@ class Cluster:
         self.world = World(config, Random(1), self._observe)
         for name in "abc":
             machine = self.world.add(name, 0)
-            machine.installs, machine.has_program, machine.drift = True, False, 1.0
+            machine.installs, machine.is_embedded, machine.drift = True, False, 1.0
             self.world.start(machine)
             self.run(4.0)
         self.run(10.0)

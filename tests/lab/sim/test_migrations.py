@@ -19,7 +19,7 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
 from peerupgrade.core.raising.migration_orders import MigrationOrder, order_migration
 from peerupgrade.errors import RefusedError
 from peerupgrade.lab.sim.checks.checker import Checker
-from peerupgrade.lab.sim.finishing import help_out
+from peerupgrade.lab.sim.finishing import intervene
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.observed import StoreServed, WritesLost
 from peerupgrade.lab.sim.world import World
@@ -142,7 +142,7 @@ def test_no_backup_from_any_moment_of_an_upgrade_repeats_a_hook_by_itself():
         assert (shop.runs, shop.data, len(shop.serving)) == ([], "1.1", 2)
         is_lost = not backup.steps.get(FILL.hook.key, FILL.hook).finished
         assert [one.code for one in shop.blockers] == ["migration_lost"] * is_lost
-        help_out(shop)
+        intervene(shop)
         shop.run(20.0)
         assert shop.blockers == []
 

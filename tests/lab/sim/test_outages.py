@@ -58,7 +58,7 @@ class Cluster(World):
 
     def boot(self, name, release=None):
         if name not in self.machines:
-            self.add(name, release).has_program = True
+            self.add(name, release).is_embedded = True
         self.restart(self.machines[name], release)
 
     def crash(self, names):

@@ -48,7 +48,7 @@ class Hotfix(Script):
         self.release = rng.choice((FIXED, FIXED, FIXED, OLD))
         self._form()
         self._live_through(past)
-        self._suffer(trouble if nodes > 1 else "none")
+        self._inject_mishap(trouble if nodes > 1 else "none")
         self._wait(30.0)
         self.story = (nodes, flaw, past, trouble, self.release, self.strategy.budget)
 
@@ -59,12 +59,12 @@ class Hotfix(Script):
                 world.restart(machine, NEW)
         elif past != "none":
             self._order(StartRollout(world.versions[NEW], OPERATOR, "", Strategy(bake_ms=600_000)))
-            self._run_until(self._has_stopped, 60.0)
+            self._run_until(self._has_ended_or_paused, 60.0)
             if past != "unfinished":
                 self._order(AbortRollout(OPERATOR, rollback=past == "rolled back"))
         self._wait(60.0)
 
-    def _suffer(self, trouble):
+    def _inject_mishap(self, trouble):
         world, machine = self.world, self._rng.choice(self._machines)
         if trouble == "hold":
             world.execute(SetHold("ann", "closing"), "ann")

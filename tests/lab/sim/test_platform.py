@@ -10,7 +10,7 @@ from peerupgrade.core.messages.inputs import Stop
 from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.checker import Checker
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
-from peerupgrade.lab.sim.way_back import WayBack
+from peerupgrade.lab.sim.previous_release_check import PreviousReleaseCheck
 from peerupgrade.lab.sim.world import World
 
 
@@ -23,9 +23,9 @@ class Platform:
     """A cluster at 1.0 with one container, `old`. The simulator's checks watch it."""
 
     def __init__(self, bake_s=30.0, lease_s=5.0):
-        self.way_back, self.numbers = WayBack(Checker()), count()
+        self.previous_release, self.numbers = PreviousReleaseCheck(Checker()), count()
         config = WorldConfig(bootstrap_expect=1, writes=False, bake_s=bake_s, lease_s=lease_s)
-        self.world = World(config, Random(1), self.way_back.observe)
+        self.world = World(config, Random(1), self.previous_release.observe)
         self.old = self.start(0, 8.0)
 
     @property
@@ -137,9 +137,9 @@ def test_the_previous_release_returns_from_every_step_of_a_raise():
     platform = Platform(bake_s=1.0)
     platform.deploy()
     platform.run(10.0)
-    steps = [store.state.history[-1]["kind"] for _, store in platform.way_back.moments]
+    steps = [store.state.history[-1]["kind"] for _, store in platform.previous_release.moments]
     assert steps == ["floor", "before", "raised", "settled"]
-    platform.way_back.check(platform.world.config, Random(1), len(steps))
+    platform.previous_release.check(platform.world.config, Random(1), len(steps))
 
 
 def test_an_old_observer_withdraws_a_raise_that_nobody_else_can():

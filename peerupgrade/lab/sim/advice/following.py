@@ -1,10 +1,10 @@
 """Follows the cluster's advice from a moment of any story, and checks the outcome (S64-S67).
 
-Theory of operation: while the stories of a seed play, `Moments` notes each time at which `why`
-gives advice that it has not given before. One of those moments is drawn, and its story is replayed
-up to that time. Then the faults end, except that a host which is down may be gone for good. The
-operator may first try a command that nobody has advised. They then follow any one of the printed
-remedies, and from then on always the first.
+Theory of operation: while the stories of a seed play, `AdviceMoments` notes each time at which
+`why` gives advice that it has not given before. One of those moments is drawn, and its story is
+replayed up to that time. Then the faults end, except that a host which is down may be gone for
+good. The operator may first try a command that nobody has advised. They then follow any one of the
+printed remedies, and from then on always the first.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.machines.observed import Observed, StepBegins
 from peerupgrade.lab.sim.world import World
 
-_LOOK_S = 4.0
+_POLL_S = 4.0
 # More than twice the default time limit of a step, so that two steps can time out in a row.
-_PATIENCE_S = 1500.0
+_TIMEOUT_S = 1500.0
 # The cluster must stay well for this long, because some releases fail only after up to 12 seconds.
-_WELL_S = 16.0
+_STABLE_S = 16.0
 # The headlines of `peerupgrade status` which say that no operator is needed (R81).
-_CALM = ("All is well", "In progress")
+_REASSURING_HEADLINES = ("All is well", "In progress")
 _BY = "operator"
 
 
@@ -60,12 +60,12 @@ class Story(Protocol):
     def play(self) -> None: ...  # noqa: D102
 
 
-class _Reached(Exception):  # noqa: N818 - it is no error
+class _MomentReached(Exception):  # noqa: N818 - it is no error
     """Ends the replay of a story."""
 
 
 @dataclass(slots=True)
-class Moments:
+class AdviceMoments:
     """Records when each distinct advice first appeared, and how to recreate its story."""
 
     _found: dict[object, tuple[Callable[[], Story], float]] = field(default_factory=dict)
@@ -77,30 +77,32 @@ class Moments:
         """
         operator, agenda = Operator(story.world), story.world.agenda
 
-        def look() -> None:
+        def inspect() -> None:
             blockers = operator.why().blockers
-            shown = frozenset((one.code, *(way.act for way in one.ways)) for one in blockers)
+            shown = frozenset(
+                (blocker.code, *(way.act for way in blocker.ways)) for blocker in blockers
+            )
             self._found.setdefault(shown, (make, agenda.now_s))
-            agenda.look_at_s = agenda.now_s + _LOOK_S
+            agenda.inspect_at_s = agenda.now_s + _POLL_S
 
-        agenda.look, agenda.look_at_s = look, _LOOK_S
+        agenda.inspect, agenda.inspect_at_s = inspect, _POLL_S
 
     def replay(self, rng: Random) -> World:
         """Play a story again up to one of the moments, and return its world."""
         make, at_s = rng.choice(list(self._found.values()))
 
         def stop() -> None:
-            raise _Reached
+            raise _MomentReached
 
         story = make()
-        story.world.agenda.look, story.world.agenda.look_at_s = stop, at_s
-        with suppress(_Reached):
+        story.world.agenda.inspect, story.world.agenda.inspect_at_s = stop, at_s
+        with suppress(_MomentReached):
             story.play()
-        story.world.agenda.look = None
+        story.world.agenda.inspect = None
         return story.world
 
 
-class Following:
+class AdviceFollower:
     """An operator who follows the advice, from a moment of a story until the cluster is well.
 
     Attributes:
@@ -113,15 +115,15 @@ class Following:
         self.pairs: set[tuple[str, str, str]] = set()
         self._operator = Operator(world, is_patient=True)
         # The remedy that was followed last, which is blamed for any harm from now on.
-        self._blamed = ""
+        self._blamed_remedy = ""
         # The rollout that ran after that remedy. A pending fault may still start another rollout,
         # whose steps are not the fault of the advice.
         self._blamed_rollout: str | None = None
         # The releases that were known to be bad when that remedy was followed.
-        self._condemned: set[int] = set()
+        self._bad_releases: set[int] = set()
         # The target of a downgrade that the operator has asked for and that was refused. The advice
         # of that refusal may install the target even if it is bad.
-        self._wanted: set[int] = set()
+        self._requested_releases: set[int] = set()
 
     def play(self) -> None:
         """Follow the advice until the cluster is well.
@@ -148,22 +150,26 @@ class Following:
             world.store.up = False
             world.run_for(rng.uniform(1.0, 20.0))
         report = operator.why()
-        ways = [(one, way) for one in refusal or operator.advice(report) for way in one.ways]
+        ways = [
+            (advice, way) for advice in refusal or operator.advice(report) for way in advice.ways
+        ]
         if possible := [pair for pair in ways if operator.can(pair[1])]:
             self._follow(report, *rng.choice(possible))
-        end_s, well_s = world.agenda.now_s + _PATIENCE_S, 0.0
-        while well_s < _WELL_S:
-            world.run_for(_LOOK_S)
+        end_s, stable_s = world.agenda.now_s + _TIMEOUT_S, 0.0
+        while stable_s < _STABLE_S:
+            world.run_for(_POLL_S)
             report = operator.why()
             headline = operator.headline(report)
-            self._check_calm(report, headline)
+            self._check_reassurance(report, headline)
             # When half of the time is used up, the operator stops sitting out planned waits.
-            operator.is_patient = world.agenda.now_s < end_s - _PATIENCE_S / 2
+            operator.is_patient = world.agenda.now_s < end_s - _TIMEOUT_S / 2
             has_acted = self._follow_first(report)
-            well_s = 0.0 if has_acted or not self._is_over(report) else well_s + _LOOK_S
+            stable_s = 0.0 if has_acted or not self._is_over(report) else stable_s + _POLL_S
             if world.agenda.now_s > end_s:
-                left = "; ".join(f"{one.evidence} -> {one.remedy}" for one in report.blockers)
-                invariant = "S67" if headline.startswith(_CALM) else "S65"
+                left = "; ".join(
+                    f"{blocker.evidence} -> {blocker.remedy}" for blocker in report.blockers
+                )
+                invariant = "S67" if headline.startswith(_REASSURING_HEADLINES) else "S65"
                 require(f"{invariant}: the advice leads nowhere. {headline}. {left}")
 
     def _try_a_command(self) -> list[Advice] | None:
@@ -190,7 +196,7 @@ class Following:
             self._operator.order(command)
         except Refusal as refusal:
             if isinstance(command, StartDowngrade):
-                self._wanted = {world.versions.index(version)}
+                self._requested_releases = {world.versions.index(version)}
             return [Advice(f"refusal {refusal.rule}", refusal.ways)]
         except (RefusedError, UnknownMemberError):
             return None
@@ -201,24 +207,30 @@ class Following:
     def _follow_first(self, report: ClusterReport) -> bool:
         """Follow the first remedy that asks for more than waiting; return False if none does."""
         for advice in self._operator.advice(report):
-            if way := self._operator.first_way(advice):
+            if way := self._operator.first_remedy(advice):
                 self._follow(report, advice, way)
                 if way.act != Act.WAIT:
                     return True
         return False
 
     def _follow(self, report: ClusterReport, advice: Advice, way: Way) -> None:
-        state = " ".join(sorted({one.code for one in report.blockers}))
+        state = " ".join(sorted({blocker.code for blocker in report.blockers}))
         self.pairs.add((state, advice.source, way.act))
         if way.act == Act.WAIT:
             return
         self._coverage.note("S64")
-        self._blamed, self._condemned = f"`{way.act}` for {advice.source}", self._known_bad()
-        self._condemned, self._wanted = self._condemned - self._wanted, set()
+        self._blamed_remedy, self._bad_releases = (
+            f"`{way.act}` for {advice.source}",
+            self._known_bad(),
+        )
+        self._bad_releases, self._requested_releases = (
+            self._bad_releases - self._requested_releases,
+            set(),
+        )
         # The next turn begins with or without a bake time, so this remedy does not cause it.
         if way.act == Act.CHANGE and way.arguments[0] == "--bake":
-            self._condemned = set()
-        if self._condemned:
+            self._bad_releases = set()
+        if self._bad_releases:
             self._coverage.note("S66")
         serving = self._serving()
         had = {machine: machine.version for machine in serving}
@@ -228,7 +240,7 @@ class Following:
             if machine.version != release and way.act == Act.INSTALL:
                 self._check_spread(machine, machine.version)
         if len(serving) == 1 and way.nodes and not self._serving():
-            self._check_last(serving[0])
+            self._check_last_host(serving[0])
 
     # --- the checks -------------------------------------------------------------------------------
 
@@ -244,7 +256,7 @@ class Following:
             if machine.node is not None
             and (member := members.get(machine.name)) is not None
             and member.membership is MembershipState.SERVING
-            and _is_reported(member)
+            and _reports_failure(member)
             and not world.works(machine)
         ]
 
@@ -252,51 +264,59 @@ class Following:
         """Return the releases that are known to fail, or that were rejected."""
         world = self.world
         # A member's report still counts if the member has died since.
-        failing = filter(_is_reported, world.store.state.members.values())
+        failing = filter(_reports_failure, world.store.state.members.values())
         indexes = (
-            world.versions.index(one.installed)
-            for one in failing
-            if one.installed in world.versions
+            world.versions.index(member.installed)
+            for member in failing
+            if member.installed in world.versions
         )
-        bad = set(filter(world.is_bad, (*self._condemned, *indexes)))
+        bad = set(filter(world.is_bad, (*self._bad_releases, *indexes)))
         return bad.union(map(world.versions.index, world.rejections.releases))
 
     def _rollout_id(self) -> str | None:
         record = self.world.store.state.record
         return record.rollout_id if record is not None else None
 
-    def _observe(self, _: Kernel, what: Observed) -> None:
+    def _observe(self, _: Kernel, event: Observed) -> None:
         """Check each drain in the rollout that the last remedy has started or continued (S66)."""
-        if not isinstance(what, StepBegins) or self._rollout_id() != (self._blamed_rollout or ""):
+        if not isinstance(event, StepBegins) or self._rollout_id() != (self._blamed_rollout or ""):
             return
-        world, machine, progress = self.world, what.machine, what.order.progress
+        world, machine, progress = self.world, event.machine, event.order.progress
         release = world.versions.index(progress.version)
         if progress.step is TurnStep.DRAIN and world.serves(machine):
             if release != machine.version and not progress.task:
                 self._check_spread(machine, release)
             if self._serving() == [machine]:
-                self._check_last(machine)
+                self._check_last_host(machine)
 
     def _check_spread(self, machine: Machine, release: int) -> None:
-        if release in self._condemned:
+        if release in self._bad_releases:
             version = self.world.versions[release]
-            require(f"S66: {self._blamed} puts {version} on {machine.name}, which has worked")
+            require(
+                f"S66: {self._blamed_remedy} puts {version} on {machine.name}, which has worked"
+            )
 
-    def _check_last(self, machine: Machine) -> None:
+    def _check_last_host(self, machine: Machine) -> None:
         """Check that the advice has not needlessly taken down the last host that serves (S66)."""
         world, rollout = self.world, self.world.rollout
         # A budget is no excuse if the advice itself has just changed the rollout's options.
-        budget = rollout.strategy.budget if rollout and Act.CHANGE not in self._blamed else 0
+        budget = rollout.strategy.budget if rollout and Act.CHANGE not in self._blamed_remedy else 0
         # The operator may have chosen a budget that lets all remaining hosts go down together.
-        is_chosen = rollout and (len(rollout.turns) > 1 or budget >= len(world.store.state.members))
-        lost = {one.name for one in (machine, *self._failing())}
+        is_within_budget = rollout and (
+            len(rollout.turns) > 1 or budget >= len(world.store.state.members)
+        )
+        lost = {other.name for other in (machine, *self._failing())}
         # The advice is not to blame if another host has failed without the cluster knowing.
         if any(map(self._seems_to_serve, world.store.state.members.keys() - lost)):
             return
         # A single node cannot be upgraded without an outage. A host with a bad release may be what
         # breaks the others, so stopping it can be the repair.
-        if len(world.store.state.members) > 1 and not (is_chosen or world.is_bad(machine.version)):
-            require(f"S66: {self._blamed} takes down {machine.name}, the last host that serves")
+        if len(world.store.state.members) > 1 and not (
+            is_within_budget or world.is_bad(machine.version)
+        ):
+            require(
+                f"S66: {self._blamed_remedy} takes down {machine.name}, the last host that serves"
+            )
 
     def _seems_to_serve(self, name: str) -> bool:
         """True if the cluster has no evidence yet that a host has failed or died."""
@@ -305,36 +325,40 @@ class Following:
         is_down = self._operator.why().liveness.of(member.id) is Verdict.DOWN
         return not is_down and condition_of(state.record, member) is MemberCondition.SERVING
 
-    def _check_calm(self, report: ClusterReport, headline: str) -> None:
+    def _check_reassurance(self, report: ClusterReport, headline: str) -> None:
         """Check that a reassuring screen hides no errors, and no need for an operator (S67)."""
         members = self.world.store.state.members
-        is_calm = headline.startswith(_CALM)
-        calming = headline if is_calm else "no action needed"
-        is_calm |= any(one.ways[0] == NO_ACTION for one in report.blockers)
-        if is_calm:
+        is_reassuring = headline.startswith(_REASSURING_HEADLINES)
+        reassurance = headline if is_reassuring else "no action needed"
+        is_reassuring |= any(blocker.ways[0] == NO_ACTION for blocker in report.blockers)
+        if is_reassuring:
             self._coverage.note("S67")
         # A drained host has no clients, so its failure does not contradict the screen.
         hidden = [
             f"clients get errors from {machine.name}"
-            for machine in (self._failing() if is_calm else ())
+            for machine in (self._failing() if is_reassuring else ())
             if not is_drained(members[machine.name])
         ]
-        if headline.startswith(_CALM):
+        if headline.startswith(_REASSURING_HEADLINES):
             hidden += [
-                f"{one.code} advises to {one.remedy}"
-                for one in report.blockers
-                if one.ways[0].act != Act.WAIT
+                f"{blocker.code} advises to {blocker.remedy}"
+                for blocker in report.blockers
+                if blocker.ways[0].act != Act.WAIT
             ]
         if hidden:
-            require(f"S67: the screen says {calming!r}, although {hidden[0]}")
+            require(f"S67: the screen says {reassurance!r}, although {hidden[0]}")
 
     def _is_over(self, report: ClusterReport) -> bool:
         """True if no blocker is left, and all living hosts serve with the same release."""
         world = self.world
         members = world.store.state.members
-        living = [one for one in world.machines.values() if one.node and one.name in members]
-        is_even = len(set(map(self._visible_release, living))) <= 1 and not self._failing()
-        return is_even and not report.blockers and all(map(world.may_serve, living))
+        living = [
+            machine
+            for machine in world.machines.values()
+            if machine.node and machine.name in members
+        ]
+        is_uniform = len(set(map(self._visible_release, living))) <= 1 and not self._failing()
+        return is_uniform and not report.blockers and all(map(world.may_serve, living))
 
     def _visible_release(self, machine: Machine) -> Version:
         """Return a machine's release as far as its node can know it.
@@ -342,11 +366,11 @@ class Following:
         An embedded node knows only the release that it runs. If its restart was interrupted, the
         disk may have another one.
         """
-        if machine.has_program:
+        if machine.is_embedded:
             return machine.membership.config.installed
         return self.world.versions[machine.version]
 
 
-def _is_reported(member: Member) -> bool:
+def _reports_failure(member: Member) -> bool:
     """True if a member has told the store that its program fails."""
     return is_unhealthy(member) or fails_requests(member) or has_failed_verify(member)

@@ -109,7 +109,9 @@ class Operator:
         if seen.record and not all(member.check_in_ms for member in seen.members.values()):
             # A member with an old peerupgrade does not check in. Only the master is sure to notice
             # that such a member is missing, so ask the master.
-            running = [one for one in running if one.name == seen.record.master] or running
+            running = [
+                machine for machine in running if machine.name == seen.record.master
+            ] or running
         asked = next(iter(running), None)
         if asked is not None and asked.node is not None:
             now_s = world.clock_s(asked)
@@ -127,23 +129,25 @@ class Operator:
 
     def advice(self, report: ClusterReport) -> list[Advice]:
         """Return the errors of refused nodes, and then the blockers, the most urgent first."""
-        blockers = sorted(report.blockers, key=lambda one: (not one.is_urgent, one.in_progress))
+        blockers = sorted(
+            report.blockers, key=lambda blocker: (not blocker.is_urgent, blocker.in_progress)
+        )
         if report.live and report.snapshot is not None:
             blockers += other_failures(report.snapshot, report.liveness, report.blockers)
         # A node's error is as old as its refusal. The store may have restarted since, so follow the
         # error only if its first remedy would still be accepted.
         offers = Offers(self.state())
         errors = filter(None, map(_error_of, self.world.machines.values()))
-        refusals = [one for one in errors if self.world.store.up and offers.of(one.ways[:1])]
+        refusals = [error for error in errors if self.world.store.up and offers.of(error.ways[:1])]
         return [
             *refusals,
             *(
-                Advice(one.code, one.ways, not (one.is_urgent or one.in_progress))
-                for one in blockers
+                Advice(blocker.code, blocker.ways, not (blocker.is_urgent or blocker.in_progress))
+                for blocker in blockers
             ),
         ]
 
-    def first_way(self, advice: Advice) -> Way | None:
+    def first_remedy(self, advice: Advice) -> Way | None:
         """Return the best remedy that can be carried out, or None.
 
         Remedies after a reference to other advice, such as "ask `why`", are not considered.
@@ -161,7 +165,7 @@ class Operator:
         nothing.
         """
         world, machines = self.world, self._machines(way)
-        if not self._holds(way):
+        if not self._condition_holds(way):
             return False
         if way.act == Act.START and not way.nodes:
             return any(machine.node is None for machine in machines)
@@ -174,7 +178,7 @@ class Operator:
             return bool(self._release(way))
         return way.act not in (Act.LOOK, Act.INSPECT_DATA)
 
-    def _holds(self, way: Way) -> bool:
+    def _condition_holds(self, way: Way) -> bool:
         """True if a remedy's condition holds in the simulated world.
 
         "If it lasts" never holds, because the screen must change by itself if a wait lasts too
@@ -193,11 +197,15 @@ class Operator:
                 is_bad = older is not None and world.is_bad(world.versions.index(older))
                 return is_bad == (way.condition == If.OLDER_BROKEN)
             case If.BOTH_BROKEN:
-                return self._holds(way.only(If.OLDER_BROKEN)) and not self._trusts_newest()
+                return (
+                    self._condition_holds(way.only(If.OLDER_BROKEN)) and not self._trusts_newest()
+                )
             case If.REMOVED:
                 release = parse_version(way.arguments[0])
-                living = (one for one in world.machines.values() if one.node is not None)
-                return all(world.versions[one.version] == release for one in living)
+                living = (
+                    machine for machine in world.machines.values() if machine.node is not None
+                )
+                return all(world.versions[machine.version] == release for machine in living)
             case If.MIGRATED | If.NOT_MIGRATED:
                 # Simulated migrations have no data, so the size of the cluster varies the answer.
                 return bool(len(world.machines) % 2) == (way.condition == If.MIGRATED)
@@ -213,7 +221,7 @@ class Operator:
         if way.act == Act.INSTALL and not way.nodes:
             names = self.world.store.state.members or names
         found = (self.world.machines.get(name) for name in names)
-        return [one for one in found if one is not None]
+        return [machine for machine in found if machine is not None]
 
     def _is_gone(self, name: str) -> bool:
         """True if a member's machine, or the disk with its identity, is lost."""
@@ -267,26 +275,26 @@ class Operator:
             if has_waited and getattr(error, "rule", "") == Rule.NOTHING_TO_DO:
                 return  # its aim was reached during the wait
             require(f"S64: {source} advises `{way.act}`, which is refused: {error.message}")
-        for before, following in pairwise((way, *way.then)):
+        for before, next_part in pairwise((way, *way.then)):
             # If the situation has changed during a wait, the remaining parts are outdated. A person
             # would read the screen again instead of carrying them out.
-            if before.act == Act.WAIT and not self._awaits_end():
+            if before.act == Act.WAIT and not self._wait_for_rollout_end():
                 return
             if before.act == Act.WAIT and self._was_overtaken(seen):
                 return
-            if before.act == Act.WAIT and self._was_released(seen, way):
+            if before.act == Act.WAIT and self._was_hold_released(seen, way):
                 return
             # A person lets a repair take effect before resuming, and does not resume if the rollout
             # has meanwhile paused for another reason.
-            if following.act == Act.RESUME:
+            if next_part.act == Act.RESUME:
                 self.world.run_for(_REPAIR_S)
-            if following.act != Act.RESUME or self._pause() == pause:
-                self.follow(source, following, has_waited=before.act == Act.WAIT)
+            if next_part.act != Act.RESUME or self._pause() == pause:
+                self.follow(source, next_part, has_waited=before.act == Act.WAIT)
 
     def _pause(self) -> Hold | None:
         return rollout.pause if (rollout := self.world.rollout) else None
 
-    def _awaits_end(self) -> bool:
+    def _wait_for_rollout_end(self) -> bool:
         """Wait for a while, and return whether the rollout has ended."""
         self.world.run_for(_REPAIR_S)
         return self.world.rollout is None
@@ -300,10 +308,12 @@ class Operator:
         now = self.state()
         if not (is_formed(seen) and is_formed(now)) or now.record.acting <= seen.record.acting:
             return False
-        older = [one.id for one in seen.members.values() if one.installed < now.record.acting]
+        older = [
+            member.id for member in seen.members.values() if member.installed < now.record.acting
+        ]
         return bool(older) and not any(name in now.members for name in older)
 
-    def _was_released(self, seen: Snapshot, way: Way) -> bool:
+    def _was_hold_released(self, seen: Snapshot, way: Way) -> bool:
         """True if the version has risen because somebody else has released an indefinite hold."""
         now = self.state()
         if not (is_formed(seen) and is_formed(now)) or now.record.acting <= seen.record.acting:
@@ -312,7 +322,7 @@ class Operator:
         # The advice could have foreseen the end of a hold that ends by itself.
         if hold is None or hold.until_ms or hold.release is not None:
             return False
-        return now.record.hold is None and all(one.act != Act.RELEASE for one in (way, *way.then))
+        return now.record.hold is None and all(part.act != Act.RELEASE for part in (way, *way.then))
 
     def order(self, command: OperatorCommand) -> None:
         """Give a command, and raise its refusal."""
@@ -321,7 +331,7 @@ class Operator:
     def _do(self, way: Way) -> None:
         world, record = self.world, self.world.store.state.record
         if way.words:
-            self._do_outside(way, self._machines(way))
+            self._do_manually(way, self._machines(way))
         elif way.act == Act.ROLL_OUT:
             self.order(StartRollout(parse_version(self._release(way)), _BY))
         elif way.act == Act.SKIP and len(way.nodes) > 1:
@@ -336,7 +346,7 @@ class Operator:
             for request in self._requests(way):
                 self._ask(request)
 
-    def _do_outside(self, way: Way, machines: list[Machine]) -> None:
+    def _do_manually(self, way: Way, machines: list[Machine]) -> None:
         """Carry out a remedy that is no command of peerupgrade, such as a repair or a start."""
         world = self.world
         if way.act == Act.FIX and not (way.nodes or world.store.up):
@@ -363,7 +373,8 @@ class Operator:
         if way.act == Act.EXCLUDE:
             gone = (members[name] for name in way.nodes if name in members and self._is_gone(name))
             return [
-                requests.Exclude(one.id, _BY, "gone", is_confirmed, one.incarnation) for one in gone
+                requests.Exclude(member.id, _BY, "gone", is_confirmed, member.incarnation)
+                for member in gone
             ]
         if way.act == Act.RETURN_SLOT:
             outcome = requests.SlotOutcome(way.arguments[0].removeprefix("--"))

@@ -59,8 +59,8 @@ class Checker:
     Attributes:
         raises: How often the acting version has risen.
         epochs: The token of each elected master, by generation and epoch.
-        counted_on: The generations and epochs that an old primary has assigned while an anonymous
-            store was split in two. S4 does not apply to them.
+        split_brain_epochs: The generations and epochs that an old primary has assigned while an
+            anonymous store was split in two. S4 does not apply to them.
         commits: The cluster id, master's term and sequence number of each decision that was stored.
         operated: For each node, the `acting_order` at which it last operated.
         operated_since_loss: The nodes that have served since the store last lost writes, each with
@@ -79,14 +79,14 @@ class Checker:
     platform: PlatformCheck = field(init=False)
     raises: int = 0
     epochs: dict[tuple[str, int], str] = field(default_factory=dict)
-    counted_on: set[tuple[str, int]] = field(default_factory=set)
+    split_brain_epochs: set[tuple[str, int]] = field(default_factory=set)
     commits: set[tuple[str, int, int]] = field(default_factory=set)
     operated: dict[str, invariants.ActingOrder] = field(default_factory=dict)
     operated_since_loss: dict[str, str] = field(default_factory=dict)
     completed: set[str] = field(default_factory=set)
     partitions_lost: bool = False
     # Whether the latest check has exempted a node that cannot know yet that it was dropped.
-    _exempts: bool = False
+    _has_exemptions: bool = False
     # The configuration, versions and identity that each process last had, by `id` of its core.
     _seen: dict[int, tuple[NodeConfig, object]] = field(default_factory=dict)
 
@@ -102,9 +102,9 @@ class Checker:
         """True once the store has lost writes."""
         return self.registrations.losses > 0
 
-    def observe(self, world: Kernel, what: observed.Observed) -> None:
+    def observe(self, world: Kernel, event: observed.Observed) -> None:
         """Raise `ViolationError` if an invariant does not hold after an event."""
-        match what:
+        match event:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 # A paused node may still switch after a copy of its machine has replaced it. It
                 # learns of the replacement as soon as it runs again.
@@ -123,23 +123,23 @@ class Checker:
             case observed.NodeStarted(machine) if machine.name in self.operated:
                 self.coverage.note("S5")
             case observed.StoreServed():
-                self._store_served(world, what)
+                self._store_served(world, event)
             case observed.WritesLost():
                 self._writes_lost(world)
             case observed.WitnessServed(machine):
                 require(invariants.loss_is_noticed(machine.name, len(world.store.unnoticed)))
                 self.coverage.note("S47")
             case observed.Reading():
-                self._reads(world, what)
+                self._reads(world, event)
                 return
             case observed.PartitionRestarted():
                 self.documents.writes_lost(world.data_stores)
                 self.partitions_lost = True
             case _:
                 pass
-        self.rollouts.observe(world, what)
-        self.platform.observe(world, what)
-        if self._may_matter(what):
+        self.rollouts.observe(world, event)
+        self.platform.observe(world, event)
+        if self._may_matter(event):
             self._check_moment(world)
 
     # --- any moment -------------------------------------------------------------------------------
@@ -148,10 +148,16 @@ class Checker:
         store, everyone = world.store, world.operating()
         reachable = [node for node in everyone if not self.registrations.is_cut_off(world, node)]
         excluded = self.registrations.must_not_operate(world.agenda.now_s)
-        self._exempts = len(reachable) < len(everyone) or excluded != self.registrations.excluded
+        self._has_exemptions = (
+            len(reachable) < len(everyone) or excluded != self.registrations.excluded
+        )
         # If an older release was installed behind the store's back, the cluster cannot take that
         # release into account before the node has reported it.
-        older = (one for one in world.machines.values() if one.older_unreported and one.node)
+        older = (
+            machine
+            for machine in world.machines.values()
+            if machine.older_unreported and machine.node
+        )
         unreported = {machine.membership.persisted_state.token for machine in older}
         reported = [node for node in reachable if node.start[0] not in unreported]
         record = store.verified_record
@@ -159,20 +165,20 @@ class Checker:
         # A single server that forgets acknowledged writes forgets conversions, too, so old formats
         # can return. With a replica they cannot, because a data version counts only once the
         # replica has all converted documents (R18).
-        lasting = store.with_replica or not (self.store_lost or self.partitions_lost)
+        is_durable = store.with_replica or not (self.store_lost or self.partitions_lost)
         data = record.data if record is not None else None
-        require(*self.documents.problems(world.data_stores, data, reachable, lasting=lasting))
-        if record is not None and lasting:
+        require(*self.documents.problems(world.data_stores, data, reachable, is_durable=is_durable))
+        if record is not None and is_durable:
             require(invariants.no_newer_document(record, self.documents.formats(world.data_stores)))
         if len({node.version for node in reachable}) > 1:
             self.coverage.note("S7")
 
-    def _may_matter(self, what: observed.Observed) -> bool:
+    def _may_matter(self, event: observed.Observed) -> bool:
         """True if an event may have changed something that cluster-wide invariants depend on."""
         # An exemption ends when enough time has passed, so any event may end it.
-        if self._exempts:
+        if self._has_exemptions:
             return True
-        match what:
+        match event:
             case observed.InputHandled(Machine(node=NodeCore() as node)):
                 return self._has_changed(node)
             case observed.EffectEmitted(_, Emit()):
@@ -298,7 +304,7 @@ class Checker:
         # An anonymous store cannot notice that it is split in two. While its epochs are ahead of
         # its clock, both servers continue from the same epoch. The guide lists this limit.
         if store is not world.store and store.is_anonymous and epoch > by_clock:
-            self.counted_on.add((generation, epoch))
+            self.split_brain_epochs.add((generation, epoch))
         else:
             require(invariants.epoch_given_once(self.epochs, generation, epoch, token))
             self.epochs[generation, epoch] = token
@@ -314,7 +320,7 @@ class Checker:
         store, before, record = served.store, served.before, served.store.state.record
         assert record is not None
         key = (record.generation, record.epoch, record.revision)
-        if store is world.store or (record.generation, record.epoch) not in self.counted_on:
+        if store is world.store or (record.generation, record.epoch) not in self.split_brain_epochs:
             require(invariants.revision_written_once(self.commits, *key))
             self.commits.add(key)
         self.holds.committed(before, record)
@@ -406,8 +412,12 @@ class Checker:
             # Skip a machine that is not the registered member, or whose program has never switched.
             if member is None or member.token != machine.disk.token or machine.switched_to is None:
                 continue
-            knows_it = known is not None and known.raised_revision == record.raised_revision
-            if knows_it and record.acting and member.operating_revision >= record.raised_revision:
+            knows_raise = known is not None and known.raised_revision == record.raised_revision
+            if (
+                knows_raise
+                and record.acting
+                and member.operating_revision >= record.raised_revision
+            ):
                 self.coverage.note("S38")
                 require(
                     invariants.switch_has_succeeded(
@@ -470,13 +480,13 @@ class Checker:
         record = world.store.state.record
         if record is None or record.acting is None:
             return
-        is_other = record.generation != world.generation
+        is_other_cluster = record.generation != world.generation
         # After two wipes, the partitions can hold documents of another cluster in formats that this
         # cluster cannot read. The guide lists this limit.
-        if is_other:
+        if is_other_cluster:
             formats = self.documents.formats(world.data_stores)
             self.documents.foreign = {format_ for format_ in formats if format_ > record.acting}
-        if is_other or (before is not None and record.layouts != before.layouts):
+        if is_other_cluster or (before is not None and record.layouts != before.layouts):
             self.documents.writes_lost(world.data_stores)
             self.documents.disputed = True
 

@@ -35,7 +35,7 @@ class DocumentCheck:
         written: For each key, the numbers of all writes since the store last lost writes; None
             stands for a deletion.
         losses: How often writes were lost.
-        judged: For each key, the document that was checked last. Documents are immutable, so each
+        checked: For each key, the document that was checked last. Documents are immutable, so each
             is checked once.
         disputed: Whether nodes may disagree on which servers hold the data, because a member has
             restored an older assignment after the store lost writes. Reads are not checked
@@ -47,7 +47,7 @@ class DocumentCheck:
 
     written: dict[str, list[int | None]] = field(default_factory=dict)
     losses: int = 0
-    judged: dict[str, StoredDocument] = field(default_factory=dict)
+    checked: dict[str, StoredDocument] = field(default_factory=dict)
     disputed: bool = False
     foreign: set[Version] = field(default_factory=set)
 
@@ -76,7 +76,7 @@ class DocumentCheck:
     def writes_lost(self, stores: Sequence[SimStore]) -> None:
         """After the store has lost writes, expect only the documents that it still has."""
         self.written = {key: [_number(document)] for key, document in _documents(stores).items()}
-        self.judged.clear()
+        self.checked.clear()
         self.losses += 1
 
     def read(self, reading: Reading) -> str | None:
@@ -105,7 +105,7 @@ class DocumentCheck:
         data: Version | None,
         operating: Sequence[invariants.OperatingNode],
         *,
-        lasting: bool,
+        is_durable: bool,
     ) -> Iterator[str | None]:
         """Check all shared documents, and yield a violation or None for each check.
 
@@ -114,21 +114,21 @@ class DocumentCheck:
             data: The version to whose format the cluster claims to have converted all shared data.
                 No document may have an older format.
             operating: The nodes that must be able to read the documents.
-            lasting: Whether to check the formats of the documents. Pass False once a server without
-                a replica has lost writes, because old formats can then unavoidably return.
+            is_durable: Whether to check the formats of the documents. Pass False once a server
+                without a replica has lost writes, because old formats can then unavoidably return.
         """
         documents = _documents(stores)
         formats = self.formats(stores)
         self.foreign &= formats
-        if lasting:
+        if is_durable:
             yield invariants.no_older_document(data, formats)
             yield invariants.documents_readable(formats - self.foreign, operating)
         for key in self.written.keys() - documents.keys():
             yield invariants.no_write_lost(key, None, self.written[key][-1])
         for key, document in documents.items():
-            if self.judged.get(key) is document:
+            if self.checked.get(key) is document:
                 continue
-            self.judged[key] = document
+            self.checked[key] = document
             _, *had = document.payload.decode().split()
             yield invariants.converted_once(
                 key, list(map(parse_version, had)), parse_version(document.format)

@@ -34,10 +34,12 @@ def _reader(kind: Any) -> Callable[[object], object]:
 
 def evaluate_anyway(node: NodeCore, part: Part, now: float) -> None:
     """Evaluate a part that the node has left out; raise `ViolationError` if that does anything."""
-    machines = [(_reader(one.__class__), one) for one in _STATE_OF[part.name](node)]
-    before = [read(one) for read, one in machines]
+    components = [
+        (_reader(component.__class__), component) for component in _STATE_OF[part.name](node)
+    ]
+    before = [read(component) for read, component in components]
     effects = part.evaluate(node, now)
-    if effects or before != [read(one) for read, one in machines]:
+    if effects or before != [read(component) for read, component in components]:
         missed = ", ".join(map(str, effects)) or "a change of its state"
         raise ViolationError(
             f"the part {part.name!r} of {node.config.id} depends on more than it declares,"

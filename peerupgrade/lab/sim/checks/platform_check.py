@@ -55,16 +55,16 @@ class PlatformCheck:
     members: dict[str, Member] = field(default_factory=dict)
     crashed: list[Member] = field(default_factory=list)
 
-    def observe(self, world: Kernel, what: observed.Observed) -> None:
+    def observe(self, world: Kernel, event: observed.Observed) -> None:
         """Raise `ViolationError` if an event breaks an invariant of simulated containers."""
         # Only worlds with a bake time run their nodes in containers.
         if not world.config.bake_s:
             return
-        match what:
+        match event:
             case observed.StoreServed(store=store) if store is world.store:
-                if isinstance(what.request, requests.Commit) and isinstance(what.reply, Done):
-                    self._committed(world, what)
-                self._follow_crashes(what)
+                if isinstance(event.request, requests.Commit) and isinstance(event.reply, Done):
+                    self._committed(world, event)
+                self._follow_crashes(event)
                 for member in store.state.members.values():
                     self.member_s[member.installed] = world.agenda.now_s
             case observed.EffectEmitted(machine, Emit(EventName.FELL)):
@@ -90,8 +90,8 @@ class PlatformCheck:
         gone = before.get(request.id) if request.id not in self.members else None
         # The end of an observer says nothing about its release. Nor does the end of a container
         # that has lost its lease before and come back, because it may only be frozen again.
-        is_judged = gone is not None and not (gone.has_woken or gone.observes)
-        if gone and is_judged and gone.membership is MembershipState.SERVING:
+        counts_as_crash = gone is not None and not (gone.has_woken or gone.observes)
+        if gone and counts_as_crash and gone.membership is MembershipState.SERVING:
             self.crashed = [*(old for old in self.crashed if old.installed == gone.installed), gone]
 
     def _check_crashes(self, before: ClusterRecord, record: ClusterRecord) -> None:
@@ -99,9 +99,9 @@ class PlatformCheck:
         for first, second in combinations(self.crashed, 2):
             # A crash loop needs a second container that started after the first one's crash, and
             # that did not last for a bake time (R58).
-            is_young = second.seen_at_ms - second.joined_at_ms < second.bake_ms
+            is_short_lived = second.seen_at_ms - second.joined_at_ms < second.bake_ms
             is_new = before.acting is not None and second.installed > before.acting
-            if not (is_new and is_young and second.joined_at_ms > first.seen_at_ms):
+            if not (is_new and is_short_lived and second.joined_at_ms > first.seen_at_ms):
                 continue
             self.coverage.note("S45")
             is_recent = record.raised_at_ms < second.lease_until_ms + second.bake_ms

@@ -87,14 +87,14 @@ class Registrations:
                 self.members[name] = incarnation
                 self.forgotten.setdefault((name, incarnation), self.losses)
             case Admit(id=name, token=token), Admitted(incarnation=incarnation):
-                self._joined_anew(token, incarnation)
+                self._accept_new_start(token, incarnation)
                 if name in self.members:  # a copy of a running node takes its place
                     self.forgotten.setdefault((name, self.members[name]), self.losses)
                     self.replaced.add((name, self.members[name]))
                 self._registered(name, incarnation)
             case Attach(member=member), Attached(incarnation=incarnation):
                 if member.incarnation != incarnation:
-                    self._joined_anew(member.token, incarnation)
+                    self._accept_new_start(member.token, incarnation)
                 self._attached(store, member, incarnation)
             case Admit(id=name), Refused() if name not in store.state.members:
                 # The node was on standby until a verified store refused and removed it.
@@ -134,7 +134,7 @@ class Registrations:
         """Return the excluded processes, without those that may still trust a renewed lease."""
         return {start for start in self.excluded if now_s >= self.renewed.get(start, 0.0)}
 
-    def _joined_anew(self, token: str, incarnation: int) -> None:
+    def _accept_new_start(self, token: str, incarnation: int) -> None:
         """Accept a new process that has got the token and incarnation of an excluded one.
 
         A node that dies before it learns of its admission uses the same token at its next start. If

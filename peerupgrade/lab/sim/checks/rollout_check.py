@@ -63,15 +63,15 @@ class RolloutCheck:
     def __post_init__(self) -> None:
         self.liveness = LivenessCheck(self.coverage)
 
-    def observe(self, world: Kernel, what: observed.Observed) -> None:
+    def observe(self, world: Kernel, event: observed.Observed) -> None:
         """Check the invariants of node upgrades after one event of the simulation."""
-        if isinstance(what, observed.StoreServed):
-            self._check_slot_of_script(world, what)
-            self.liveness.observe(world, what)
-        match what:
+        if isinstance(event, observed.StoreServed):
+            self._check_slot_of_script(world, event)
+            self.liveness.observe(world, event)
+        match event:
             case observed.EffectEmitted(machine, Operate(version)) if version is not None:
                 self.down.discard(machine.name)
-                self._returns(machine, version)
+                self._check_return(machine, version)
             case observed.EffectEmitted(machine, Operate()) if self._is_taken_down(world, machine):
                 self._take_down(machine)
             case observed.TakenDown(machine) if _is_member(world, machine):
@@ -133,7 +133,7 @@ class RolloutCheck:
         if progress.is_undoing:
             self.coverage.note("S35")
 
-    def _returns(self, machine: Machine, acting: Version) -> None:
+    def _check_return(self, machine: Machine, acting: Version) -> None:
         """Check that a node which serves again has not kept a release that never ran (S35)."""
         work, untried = machine.disk.turn_progress, self.untried.pop(machine.place, None)
         if work is not None and untried is not None and untried[0] == work.turn:
@@ -199,7 +199,7 @@ class RolloutCheck:
         it.
         """
         rollout = world.rollout
-        if rollout is None or rollout.turn_of(machine.name) is None or machine.is_spoiled:
+        if rollout is None or rollout.turn_of(machine.name) is None or machine.is_corrupt:
             return
         token = machine.membership.persisted_state.token
         self.changed.setdefault(rollout.id, {}).setdefault(machine.name, token)
@@ -235,10 +235,12 @@ class RolloutCheck:
         for machine in world.machines.values():
             member = members.get(machine.name)
             # A node with another token has lost its disk, and with it the note of the installation.
-            is_same = member and member.token == self.changed.get(rollout.id, {}).get(machine.name)
-            if member is not None and is_same and machine.name not in rollout.skipped:
+            is_same_disk = member and member.token == self.changed.get(rollout.id, {}).get(
+                machine.name
+            )
+            if member is not None and is_same_disk and machine.name not in rollout.skipped:
                 self.coverage.note("S30")
-                readable = not machine.is_spoiled
+                readable = not machine.is_corrupt
                 require(invariants.has_good_release(rollout, good, member, is_readable=readable))
 
     def turns_given(self, world: Kernel, store: SimStore, record: ClusterRecord) -> None:

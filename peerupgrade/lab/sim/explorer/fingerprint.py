@@ -53,7 +53,7 @@ from peerupgrade.lab.sim.explorer.domains import Domain, compared_fields
 from peerupgrade.lab.sim.explorer.manual_cluster import ManualCluster
 from peerupgrade.lab.sim.explorer.manual_host import SOON_S, Host
 
-_UNCHANGED = frozenset((int, bool, str, type(None)))
+_PRIMITIVES = frozenset((int, bool, str, type(None)))
 # Immutable types whose instances many states share, so that each is flattened only once.
 _SHARED = frozenset((ClusterRecord, Member, View, PersistedState, Snapshot, Tombstone))
 _CACHED_MAX = 100_000
@@ -61,7 +61,7 @@ _CACHED_MAX = 100_000
 _IMPLIED = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE, Timer.CONTEND)
 # Larger distances from a counter count as equal. Revisions jump that far after a verification, and
 # the search never counts up to them step by step.
-_FAR = 50
+_MAX_DISTANCE = 50
 
 
 @dataclass(slots=True)
@@ -90,7 +90,7 @@ class _Flat:
     def add(self, value: Any) -> None:
         """Break a value of any supported type down into simple items, and append them."""
         kind = type(value)
-        if kind in _UNCHANGED:
+        if kind in _PRIMITIVES:
             self.plain.append(value)
         elif kind is Version:
             self.plain.append(value.text)
@@ -151,9 +151,9 @@ def _flatten_host(cluster: ManualCluster, host: Host) -> _Flat:
     flat.add(host.installed)
     flat.add(host.disk)
     flat.plain += [host.disk_lost, host.paused, host.stalled, host.stopped]
-    flat.plain.append(host.slept_at_call is None)
+    flat.plain.append(host.paused_at_call is None)
     for asked in host.asked:
-        alive = host.node is not None and asked.life == host.life
+        alive = host.node is not None and asked.pid == host.pid
         flat.add(alive and _is_awaited(host.node, asked.call.requester, asked.call.call))
         flat.add(asked.call.requester)
         flat.add(asked.call.request)
@@ -242,7 +242,7 @@ def _snapshots(host: Host) -> list[Snapshot]:
 
 
 @dataclass(frozen=True, slots=True)
-class Remarks:
+class CheckerState:
     """What the checker of invariants remembers, in a form that can be hashed with a state.
 
     Attributes:
@@ -256,13 +256,13 @@ class Remarks:
     orders: tuple[tuple[int, int], ...]
 
 
-def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> bytes:
+def fingerprint(cluster: ManualCluster, checker_state: CheckerState, *, lagging: bool) -> bytes:
     """Return a 16-byte hash that is equal for cluster states that behave alike from now on.
 
     Args:
         cluster: A cluster whose memberships do not expire (no leases), and whose master is elected
             on the store alone.
-        remarks: What the checker of invariants remembers of the past, which is hashed as well.
+        checker_state: What the checker of invariants remembers, which is hashed as well.
         lagging: True while the store's lagging replica may still take over.
     """
     assert not cluster.config.lease_s
@@ -270,26 +270,34 @@ def fingerprint(cluster: ManualCluster, remarks: Remarks, *, lagging: bool) -> b
     whole = _Flat()
     for state in states:
         whole.extend(_flatten_store(state, cluster.store.identity))
-    whole.plain += [cluster.store.replica_up, *remarks.plain]
+    whole.plain += [cluster.store.replica_up, *checker_state.plain]
     whole.mark(Domain.NAME, cluster.store.identity)
-    for epoch, revision in remarks.orders:
+    for epoch, revision in checker_state.orders:
         whole.mark(Domain.EPOCH, epoch)
         whole.mark(Domain.REVISION, revision)
     of_hosts = {
-        name: _own_part(cluster, host, states, remarks) for name, host in cluster.hosts.items()
+        name: _machine_part(cluster, host, states, checker_state)
+        for name, host in cluster.hosts.items()
     }
-    write = _Writer(cluster, states, [whole, *of_hosts.values(), *_copied(cluster, list(of_hosts))])
-    rows = {name: write.row(part) for name, part in of_hosts.items()}
+    renumberer = _Renumberer(
+        cluster, states, [whole, *of_hosts.values(), *_member_copies(cluster, list(of_hosts))]
+    )
+    rows = {name: renumberer.row(part) for name, part in of_hosts.items()}
     # Version 2 of `marshal` writes no references, so equal values give equal bytes.
     order = sorted(rows, key=lambda name: marshal.dumps((rows[name], _names(of_hosts[name])), 2))
-    copied = _copied(cluster, order)
+    copied = _member_copies(cluster, order)
     numbered = _names(whole, *(of_hosts[name] for name in order), *copied)
-    written = [write.row(whole), *(rows[name] for name in order), *map(write.row, copied), numbered]
+    written = [
+        renumberer.row(whole),
+        *(rows[name] for name in order),
+        *map(renumberer.row, copied),
+        numbered,
+    ]
     return blake2b(marshal.dumps(written, 2), digest_size=16).digest()
 
 
-def _own_part(
-    cluster: ManualCluster, host: Host, states: Sequence[StoreState], remarks: Remarks
+def _machine_part(
+    cluster: ManualCluster, host: Host, states: Sequence[StoreState], checker_state: CheckerState
 ) -> _Flat:
     """Turn everything about one machine into a flat list of values, for hashing a cluster state.
 
@@ -298,7 +306,7 @@ def _own_part(
     over, of its replica.
     """
     part = _Flat()
-    part.plain += remarks.of_hosts[host.name]
+    part.plain += checker_state.of_hosts[host.name]
     if host.flat is None:
         host.flat = _flatten_host(cluster, host)
     part.extend(host.flat)
@@ -312,11 +320,11 @@ def _own_part(
     membership = host.node.membership if host.node is not None else None
     for saved in (host.disk, host.saving, membership.persisted_state if membership else None):
         if saved is not None and saved.record is not None:
-            passed = saved.record.revision <= reached and not _is_under_way(cluster)
+            passed = saved.record.revision <= reached and not _has_messages_in_flight(cluster)
             part.extend(_outline(saved.record) if passed else _flatten_once(saved.record))
     _rank(part, Domain.INCARNATION)
     # Request numbers matter only among requests in flight, since any later one has a higher number.
-    _rank(part, Domain.REQUEST, needless=not host.asked)
+    _rank(part, Domain.REQUEST, ignore_order=not host.asked)
     tokens = {member.token for state in states if (member := state.members.get(host.name))}
     _drop_unknown_tokens(part, tokens)
     return part
@@ -348,21 +356,20 @@ def _drop_unknown_tokens(part: _Flat, tokens: set[str]) -> None:
             part.domains[place], part.values[place] = Domain.NAME, token
 
 
-def _rank(part: _Flat, domain: Domain, *, needless: bool = False) -> None:
+def _rank(part: _Flat, domain: Domain, *, ignore_order: bool = False) -> None:
     """Replace the values of one kind of counter by their ranks (0, 1, 2, ...) before hashing.
 
     `part` is the state of one machine as a flat list, and `domain` selects the counter. Two states
-    then hash alike if the values are in the same order. With `needless`, not even their order
-    matters, and all become 0.
+    then hash alike if the values are in the same order. With `ignore_order`, all values become 0.
     """
     places = [at for at, marked in enumerate(part.domains) if marked is domain]
     ranks = _ranks(part.values[place] for place in places)
     for place in places:
-        rank = 0 if needless else ranks[part.values[place]]
+        rank = 0 if ignore_order else ranks[part.values[place]]
         part.domains[place], part.values[place] = Domain.RANKED, rank
 
 
-def _is_under_way(cluster: ManualCluster) -> bool:
+def _has_messages_in_flight(cluster: ManualCluster) -> bool:
     """True if a broadcast or a reply, perhaps with an outdated record, is on its way to a node."""
     return any(
         host.record_messages or host.member_messages or host.replies
@@ -385,7 +392,7 @@ def _outline(record: ClusterRecord) -> _Flat:
     return flat
 
 
-def _copied(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
+def _member_copies(cluster: ManualCluster, order: Sequence[str]) -> list[_Flat]:
     """Return what each machine knows about the members as master, as flat lists for hashing.
 
     There is one list for each machine name in `order`. Members are identified by their position in
@@ -434,7 +441,7 @@ def _acknowledged(
 _Renumbering = Callable[[Any], int]
 
 
-class _Writer:
+class _Renumberer:
     """Renumbers the counters in a cluster state as small numbers that keep their order.
 
     States that differ only in how far their counters have advanced then get the same hash.
@@ -453,20 +460,22 @@ class _Writer:
         records = [state.record for state in states if state.record is not None]
         revision = min((record.revision for record in records), default=0)
         epoch = min((record.epoch for record in records), default=0)
-        apart = _is_under_way(cluster)
+        keep_order = _has_messages_in_flight(cluster)
         members, now_ms = cluster.store.state.members_revision, cluster.store_now_ms
         verifications = _ranks(
             {-1, 0} | by_domain[Domain.VERIFIED] | by_domain[Domain.VERIFICATION]
         )
         running = by_domain[Domain.VERIFICATION] - {0}
         numbers: Mapping[Domain, _Renumbering] = {
-            Domain.REVISION: _counted_on(revisions, revision, apart=apart),
+            Domain.REVISION: _relative_to_counter(revisions, revision, keep_order=keep_order),
             Domain.RAISE: partial(bisect_left, raises),
             # The factor packs two ranks into one number.
             Domain.FLOOR: lambda at: 1000 * bisect_left(floors, at) + bisect_left(revisions, at),
             Domain.CONFIRMED: partial(bisect_right, raises),
             Domain.ACKNOWLEDGED: partial(bisect_right, floors),
-            Domain.EPOCH: _counted_on(by_domain[Domain.EPOCH], epoch, apart=apart),
+            Domain.EPOCH: _relative_to_counter(
+                by_domain[Domain.EPOCH], epoch, keep_order=keep_order
+            ),
             Domain.MEMBERS: lambda revision: revision - members,
             Domain.VERIFIED: verifications.__getitem__,
             Domain.VERIFICATION: verifications.__getitem__,
@@ -500,7 +509,7 @@ def _ranks(values: Iterable[int]) -> dict[int, int]:
     return {value: rank for rank, value in enumerate(sorted(set(values)))}
 
 
-def _counted_on(values: Iterable[int], counter: int, *, apart: bool) -> _Renumbering:
+def _relative_to_counter(values: Iterable[int], counter: int, *, keep_order: bool) -> _Renumbering:
     """Return a function that renumbers a counter's values, so that equivalent states hash alike.
 
     A value of `counter` or higher is replaced according to its distance from `counter`. A lower
@@ -509,10 +518,10 @@ def _counted_on(values: Iterable[int], counter: int, *, apart: bool) -> _Renumbe
     Args:
         values: All values of this counter that occur anywhere in the cluster's state.
         counter: The counter's current value in the store, or in its replica if that is lower.
-        apart: Whether the order of lower values matters, because messages are still under way.
+        keep_order: Whether the order of lower values matters, because messages are still under way.
     """
-    ranks = _ranks(value for value in values if value < counter) if apart else {}
+    ranks = _ranks(value for value in values if value < counter) if keep_order else {}
     # The offset keeps distances apart from ranks.
     return lambda value: (
-        1000 + min(value - counter, _FAR) if value >= counter else ranks.get(value, 0)
+        1000 + min(value - counter, _MAX_DISTANCE) if value >= counter else ranks.get(value, 0)
     )

@@ -16,7 +16,7 @@ from peerupgrade.core.messages.broadcasts import Broadcast, MemberMessage, Recor
 from peerupgrade.lab.sim.explorer.manual_host import Host, Move
 
 # A broadcast of the record replaces an earlier one only if these fields are equal in both.
-_NEWS = attrgetter("acting", "identity", "verification")
+_ESSENTIAL_FIELDS = attrgetter("acting", "identity", "verification")
 
 
 def immediate_event(
@@ -34,7 +34,7 @@ def immediate_event(
         if _is_immediate(host, event.kind, kinds):
             return event
     for index, asked in enumerate(host.asked):
-        if asked.life == host.life and _is_immediate_request(asked.call.request, kinds, store):
+        if asked.pid == host.pid and _is_immediate_request(asked.call.request, kinds, store):
             return Move("store", host.name, index)
     return None
 
@@ -97,4 +97,4 @@ def _replaces(message: Broadcast, old: Broadcast) -> bool:
     """True if the broadcast `message` makes the earlier broadcast `old` obsolete."""
     if not isinstance(message, RecordChanged) or not isinstance(old, RecordChanged):
         return type(message) is type(old)
-    return _NEWS(message.record) == _NEWS(old.record)
+    return _ESSENTIAL_FIELDS(message.record) == _ESSENTIAL_FIELDS(old.record)

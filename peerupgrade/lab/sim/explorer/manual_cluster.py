@@ -38,7 +38,13 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from peerupgrade.lab.invariants import OperatingNode
 from peerupgrade.lab.sim.explorer.immediate import immediate_event, queue_newest
-from peerupgrade.lab.sim.explorer.manual_host import Asked, Draws, Host, Move, numbered
+from peerupgrade.lab.sim.explorer.manual_host import (
+    DeterministicRng,
+    Host,
+    Move,
+    PendingRequest,
+    numbered,
+)
 from peerupgrade.lab.sim.machines.machine import operating_node
 from peerupgrade.lab.sim.redis_servers import SimStore
 
@@ -192,10 +198,10 @@ class ManualCluster:
             case "store":
                 self._reach_store(host, event.which)
             case "reply":
-                reply, host.replies = _taken(host.replies, event.which)
+                reply, host.replies = _take_at(host.replies, event.which)
                 is_own = reply.requester is effects.Requester.MEMBERSHIP
-                if is_own and host.slept_at_call is not None and reply.call > host.slept_at_call:
-                    host.slept_at_call = None
+                if is_own and host.paused_at_call is not None and reply.call > host.paused_at_call:
+                    host.paused_at_call = None
                 self._feed(host, reply)
             case "received":
                 self._receive(host, on_members_channel=event.which == 1)
@@ -230,7 +236,7 @@ class ManualCluster:
     def _perform(self, host: Host, effect: effects.Effect) -> None:
         match effect:
             case effects.CallStore():
-                asked = Asked(host.life, effect, self.clock_s)
+                asked = PendingRequest(host.pid, effect, self.clock_s)
                 host.asked = tuple(
                     sorted((*host.asked, asked), key=lambda waiting: waiting.call.requester)
                 )
@@ -255,9 +261,9 @@ class ManualCluster:
     # --- messages ---------------------------------------------------------------------------------
 
     def _reach_store(self, host: Host, which: int) -> None:
-        asked, host.asked = _taken(host.asked, which)
+        asked, host.asked = _take_at(host.asked, which)
         reply = self._serve(host.name, asked.call.request)
-        if host.node is not None and host.life == asked.life:
+        if host.node is not None and host.pid == asked.pid:
             call = asked.call
             replied = inputs.StoreReplied(call.requester, call.call, reply, asked.asked_s)
             host.replies = (*host.replies, replied)
@@ -280,7 +286,7 @@ class ManualCluster:
 
     def _answer_locks(self, host: Host) -> None:
         while host.locking:
-            call, host.locking = _taken(host.locking, 0)
+            call, host.locking = _take_at(host.locking, 0)
             vote = self._vote(call)
             if host.node is not None:
                 self._feed(host, vote)
@@ -307,16 +313,16 @@ class ManualCluster:
 
     def _receive(self, host: Host, *, on_members_channel: bool) -> None:
         if on_members_channel:
-            message, host.member_messages = _taken(host.member_messages, 0)
+            message, host.member_messages = _take_at(host.member_messages, 0)
         else:
-            message, host.record_messages = _taken(host.record_messages, 0)
+            message, host.record_messages = _take_at(host.record_messages, 0)
         self._feed(host, inputs.BroadcastReceived(message, on_members_channel=on_members_channel))
 
     # --- commands: nodes --------------------------------------------------------------------------
 
     def add(self, name: str, installed: Version, lowest: Version) -> None:
         """Add a machine to the explored cluster, without starting its node."""
-        self.hosts[name] = Host(name, installed, lowest, Draws(len(self.hosts) + 1))
+        self.hosts[name] = Host(name, installed, lowest, DeterministicRng(len(self.hosts) + 1))
         self._owned |= {name}
 
     def install(self, name: str, installed: Version, lowest: Version) -> None:
@@ -328,7 +334,7 @@ class ManualCluster:
         """Start the node on a simulated machine, with the installed release."""
         host = self._own(name)
         assert host.node is None
-        host.life += 1
+        host.pid += 1
         host.stopped = host.stalled = False
         config = NodeConfig(
             id=name,
@@ -344,7 +350,7 @@ class ManualCluster:
         self.feed(name, inputs.Start())
 
     def _new_node(self, host: Host, config: NodeConfig) -> NodeCore:
-        return NodeCore(config, MastershipConfig(1, self.config.ttl_s), host.disk, host.draws)
+        return NodeCore(config, MastershipConfig(1, self.config.ttl_s), host.disk, host.rng)
 
     def kill(self, name: str, *, lose_requests: bool = False) -> None:
         """Kill a node as with SIGKILL; its sent requests still arrive, unless `lose_requests`."""
@@ -361,7 +367,7 @@ class ManualCluster:
     def pause(self, name: str) -> None:
         """Pause a node as with SIGSTOP; its requests still arrive, but the answers wait."""
         host = self._own(name)
-        host.paused, host.slept_at_call = True, host.called
+        host.paused, host.paused_at_call = True, host.called
 
     def resume(self, name: str) -> None:
         """Resume a paused node, which gets the waiting messages and then subscribes again."""
@@ -420,10 +426,10 @@ class ManualCluster:
     def drop_orphaned_requests(self) -> None:
         """Discard the pending store requests of node processes that have ended."""
         for name, host in list(self.hosts.items()):
-            if any(asked.life != host.life or host.node is None for asked in host.asked):
+            if any(asked.pid != host.pid or host.node is None for asked in host.asked):
                 owned = self._own(name)
                 alive = owned.node is not None
-                owned.asked = tuple(a for a in owned.asked if alive and a.life == owned.life)
+                owned.asked = tuple(a for a in owned.asked if alive and a.pid == owned.pid)
 
     # --- without faults ---------------------------------------------------------------------------
 
@@ -449,6 +455,6 @@ class ManualCluster:
             self.settle()
 
 
-def _taken(waiting: tuple[_T, ...], which: int) -> tuple[_T, tuple[_T, ...]]:
+def _take_at(waiting: tuple[_T, ...], which: int) -> tuple[_T, tuple[_T, ...]]:
     """Return the item at the index `which`, and the remaining items."""
     return waiting[which], waiting[:which] + waiting[which + 1 :]

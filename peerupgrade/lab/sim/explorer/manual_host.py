@@ -30,7 +30,7 @@ class Move(NamedTuple):
 
 
 @dataclass(slots=True)
-class Draws:
+class DeterministicRng:
     """A predictable stand-in for a node's random generator, so that a search is repeatable.
 
     Asked for a random delay, it returns the shortest one. Asked for random bits, it returns a
@@ -51,10 +51,10 @@ class Draws:
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class PendingRequest:
     """A request on its way to the store. It arrives even if its sender dies."""
 
-    life: int
+    pid: int
     call: effects.CallStore
     asked_s: float
 
@@ -64,10 +64,10 @@ class Host:
     """One machine of an explored cluster: its disk, its node, and the node's pending work.
 
     Attributes:
-        life: The sequence number of the machine's current or last node process.
+        pid: The sequence number of the machine's current or last node process.
         stalled: Whether the store's broadcasts to this machine are delayed.
         stopped: Whether the process ended gracefully.
-        slept_at_call: The value of `called` when the node was paused. It is None again once the
+        paused_at_call: The value of `called` when the node was paused. It is None again once the
             store has answered a later request.
         called: The number of the node's newest request to the store about its membership.
         asked, replies: The requests on their way to the store, and the answers on their way back.
@@ -87,18 +87,18 @@ class Host:
     name: str
     installed: Version
     lowest: Version
-    draws: Draws
+    rng: DeterministicRng
     disk: effects.PersistedState = field(default_factory=effects.PersistedState)
     disk_lost: bool = False
     node: NodeCore | None = None
-    life: int = 0
+    pid: int = 0
     paused: bool = False
     stalled: bool = False
     stopped: bool = False
-    slept_at_call: int | None = None
+    paused_at_call: int | None = None
     called: int = 0
     watching: bool = False
-    asked: tuple[Asked, ...] = ()
+    asked: tuple[PendingRequest, ...] = ()
     replies: tuple[inputs.StoreReplied, ...] = ()
     locking: tuple[effects.CallLock, ...] = ()
     saving: effects.PersistedState | None = None
@@ -115,9 +115,9 @@ class Host:
         host = copy(self)
         host.flat = None
         host.timers = dict(self.timers)
-        host.draws = copy(self.draws)
+        host.rng = copy(self.rng)
         if self.node is not None:
-            host.node = clone_core(self.node, host.draws)
+            host.node = clone_core(self.node, host.rng)
         return host
 
     @property
@@ -127,7 +127,7 @@ class Host:
 
     def end_process(self) -> None:
         """End the machine's node process, and discard its pending replies, work and timers."""
-        self.node, self.watching, self.paused, self.slept_at_call = None, False, False, None
+        self.node, self.watching, self.paused, self.paused_at_call = None, False, False, None
         self.replies, self.record_messages, self.member_messages = (), (), ()
         self.saving = self.switching = self.draining = self.shown = None
         self.timers.clear()

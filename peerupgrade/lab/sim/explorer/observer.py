@@ -19,7 +19,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.lab import invariants
 from peerupgrade.lab.sim.checks import judging
-from peerupgrade.lab.sim.explorer.fingerprint import Remarks
+from peerupgrade.lab.sim.explorer.fingerprint import CheckerState
 from peerupgrade.lab.sim.explorer.manual_cluster import Journal, ManualCluster, ServedRequest
 from peerupgrade.lab.sim.explorer.manual_host import Host
 
@@ -64,7 +64,7 @@ class Observer:
             newest=(record.epoch, record.revision),
         )
 
-    def remarks(self, cluster: ManualCluster) -> Remarks:
+    def checker_state(self, cluster: ManualCluster) -> CheckerState:
         """Return what this checker remembers, as values to hash with a cluster state."""
         of_hosts = {
             name: (str(self.operated.get(name)), name in self.members, name in self.forgotten)
@@ -72,7 +72,7 @@ class Observer:
         }
         completed = " ".join(sorted(self.completed))
         plain = (self.held, self.lost, str(self.converted), completed)
-        return Remarks(of_hosts, plain, (self.newest,))
+        return CheckerState(of_hosts, plain, (self.newest,))
 
 
 def judge(cluster: ManualCluster, observer: Observer, journal: Journal) -> Observer:
@@ -125,7 +125,7 @@ def _is_cut_off(host: Host, observer: Observer, cluster: ManualCluster) -> bool:
     that it does not know. The node stops serving once it finds out.
     """
     forgotten = host.name in observer.forgotten and not cluster.config.lease_s
-    return forgotten and host.slept_at_call is not None
+    return forgotten and host.paused_at_call is not None
 
 
 def _oldest_format(

@@ -28,7 +28,7 @@ from peerupgrade.core.raising.blockers import all_blockers
 from peerupgrade.lab.sim.explorer.manual_cluster import Journal
 from peerupgrade.lab.sim.explorer.manual_host import Host, Move
 from peerupgrade.lab.sim.explorer.small_world import (
-    STRIKES,
+    FAULT_MOVES,
     Config,
     Faults,
     Grain,
@@ -44,9 +44,9 @@ _PROGRESS_EVERY = 100
 
 WORLDS = {
     "three nodes, every fault": Config(
-        faults=Faults(crashes=1, losses=1, pauses=1), lost_writes=1, swift=True
+        faults=Faults(crashes=1, losses=1, pauses=1), lost_writes=1, restarts_at_once=True
     ),
-    "three nodes, put back": Config(faults=Faults(crashes=1, put_backs=1), swift=True),
+    "three nodes, put back": Config(faults=Faults(crashes=1, put_backs=1), restarts_at_once=True),
     "in place": Config(faults=Faults(crashes=1, losses=1), in_place=True),
     "three versions": Config(
         nodes=2,
@@ -58,7 +58,7 @@ WORLDS = {
     ),
     "a raise sent ahead": Config(
         faults=Faults(crashes=1, stalls=1, put_backs=1),
-        swift=True,
+        restarts_at_once=True,
         with_replica=False,
         begins_before="floor",
     ),
@@ -66,7 +66,7 @@ WORLDS = {
     "a probation is taken back": Config(
         nodes=2,
         faults=Faults(losses=1, pauses=1, put_backs=1),
-        swift=True,
+        restarts_at_once=True,
         probation=True,
         begins_before="probation",
     ),
@@ -220,7 +220,7 @@ def _count(result: Result, move: Move, journal: Journal) -> None:
     for served in journal.served:
         if isinstance(served.request, Commit) and isinstance(served.reply, Done):
             result.reached[served.request.kind] += 1
-    if move.kind in STRIKES or move.kind == "put back":
+    if move.kind in FAULT_MOVES or move.kind == "put back":
         result.reached[move.kind] += 1
 
 

@@ -57,7 +57,7 @@ _BY_THE_CLOCK = (Timer.EXTEND, Timer.STEP_DOWN, Timer.RETRY_STORE)
 _POLLS = (Timer.RETRY_STORE, Timer.DECIDE)
 # The kinds of moves that cannot write to the store.
 _WRITES_NOTHING = ("saved", "crash", "pause", "stall")
-STRIKES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "lag", "lose")
+FAULT_MOVES = ("crash", "crash unanswered", "pause", "resume", "stall", "unstall", "lag", "lose")
 
 
 class Grain(StrEnum):
@@ -111,8 +111,8 @@ class Config:
 
     Attributes:
         in_place: Whether software is replaced under the running process, without a restart.
-        swift: Whether a node that is stopped to install another release starts again before
-            anything else happens.
+        restarts_at_once: Whether a node that is stopped to install another release starts again
+            before anything else happens.
         with_replica: If True, the store loses writes by failing over to a replica. If False, it
             loses them by a restart of its only server.
         lost_writes: The maximum number of writes that the store loses at once.
@@ -126,7 +126,7 @@ class Config:
     versions: tuple[str, ...] = ("1.0", "2.0")
     faults: Faults = Faults()
     in_place: bool = False
-    swift: bool = False
+    restarts_at_once: bool = False
     with_replica: bool = True
     grain: Grain = Grain.COARSE
     lost_writes: int = 2
@@ -147,7 +147,9 @@ class SmallWorld:
     @property
     def key(self) -> bytes:
         """A hash that is equal for states that behave alike, ignoring the faults left."""
-        return fingerprint(self.cluster, self.observer.remarks(self.cluster), lagging=self.lagging)
+        return fingerprint(
+            self.cluster, self.observer.checker_state(self.cluster), lagging=self.lagging
+        )
 
     @property
     def is_complete(self) -> bool:
@@ -210,11 +212,11 @@ class SmallWorld:
         for host in self.cluster.hosts.values():
             if host.node is None:
                 yield Move("start", host.name)
-                if host.stopped and self._before(host) is not None:
+                if host.stopped and self._previous_release(host) is not None:
                     yield Move("put back", host.name)
             elif host.installed < newest and not host.paused and self._may_upgrade(host):
                 yield Move("replace in place" if self.config.in_place else "replace", host.name)
-            if self.faults.put_backs and host.awake and self._before(host) is not None:
+            if self.faults.put_backs and host.awake and self._previous_release(host) is not None:
                 yield Move("stop", host.name)
 
     def _may_upgrade(self, host: Host) -> bool:
@@ -265,7 +267,7 @@ class SmallWorld:
         index = versions.index(str(host.installed)) + ahead
         return parse_version(versions[index]), parse_version(versions[max(0, index - 1)])
 
-    def _before(self, host: Host) -> tuple[Version, Version] | None:
+    def _previous_release(self, host: Host) -> tuple[Version, Version] | None:
         """Return the previous release of a node, and the lowest version that release supports.
 
         Return None if there is no previous release, or if it is below the acting version that the
@@ -298,7 +300,7 @@ class SmallWorld:
             case "replace":
                 cluster.kill(name, lose_requests=self.config.grain is not Grain.FINE)
                 cluster.install(name, *self._release(cluster.hosts[name], 1))
-                if self.config.swift:
+                if self.config.restarts_at_once:
                     self.do(Move("start", name))
             case "replace in place":
                 installed, lowest = self._release(cluster.hosts[name], 1)
@@ -308,16 +310,16 @@ class SmallWorld:
                 self._spend("put_backs")
                 cluster.feed(name, Stop(leave=False))
             case "put back":
-                before = self._before(cluster.hosts[name])
+                before = self._previous_release(cluster.hosts[name])
                 assert before is not None
                 cluster.install(name, *before)
                 self.do(Move("start", name))
             case "wait":
                 self._wait()
             case _:
-                self._strike_or_deliver(move)
+                self._inject_or_deliver(move)
 
-    def _strike_or_deliver(self, move: Move) -> None:
+    def _inject_or_deliver(self, move: Move) -> None:
         cluster, name = self.cluster, move.host
         match move.kind:
             case "crash":

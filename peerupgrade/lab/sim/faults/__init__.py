@@ -18,14 +18,14 @@ from peerupgrade.lab.sim.faults import (
     rare_decisions,
     server_faults,
 )
-from peerupgrade.lab.sim.faults.injection import Fault, Injection, on_a_machine
+from peerupgrade.lab.sim.faults.injection import Fault, Injection, hits_random_machine
 
 __all__ = ["FAULTS", "FIRST_FAULTS", "LATER_FAULTS", "Fault", "Injection"]
 
 FIRST_FAULTS: Mapping[str, Fault] = {
     "node killed": node_faults.kill,
     "node killed, disk lost": node_faults.kill_and_wipe,
-    "node flaps": on_a_machine(node_faults.flap),
+    "node flaps": hits_random_machine(node_faults.flap),
     "node paused": node_faults.pause,
     "crash point armed": node_faults.arm,
     "clock jumped": node_faults.jump_clock,
@@ -47,7 +47,7 @@ FIRST_FAULTS: Mapping[str, Fault] = {
     "node cut from lock servers": network_faults.cut_locks,
     "pub/sub messages lost": partial(network_faults.disturb_bus, flag="bus_cut"),
     "pub/sub messages out of order": partial(network_faults.disturb_bus, flag="bus_reorders"),
-    "gossip partitioned": network_faults.part,
+    "gossip partitioned": network_faults.partition_gossip,
     "node's gossip not sent": partial(network_faults.disturb_gossip, flag="mute"),
     "node's gossip not received": partial(network_faults.disturb_gossip, flag="deaf"),
     "store killed, restarted": partial(server_faults.restart, loses_writes=False),
@@ -58,8 +58,8 @@ FIRST_FAULTS: Mapping[str, Fault] = {
     "store out of memory": server_faults.fill,
     "replica lost": server_faults.lose_replica,
     "server's clock jumped": server_faults.jump_clock,
-    "lock server lost": partial(server_faults.lose_lock_server, amnesia=False),
-    "lock server lost everything": partial(server_faults.lose_lock_server, amnesia=True),
+    "lock server lost": partial(server_faults.lose_lock_server, loses_state=False),
+    "lock server lost everything": partial(server_faults.lose_lock_server, loses_state=True),
     "installed newer": partial(operator_faults.upgrade, releases=1),
     "release skipped": partial(operator_faults.upgrade, releases=2),
     "script upgrades all": operator_faults.orchestrate,
@@ -71,7 +71,7 @@ FIRST_FAULTS: Mapping[str, Fault] = {
     "rollout aborted": partial(operator_faults.abort_rollout, rollback=False),
     "rollout rolled back": partial(operator_faults.abort_rollout, rollback=True),
     "step of a turn failed": partial(node_faults.fail_once_everywhere, counter="step_fails"),
-    "installed older": on_a_machine(operator_faults.stop_for_older),
+    "installed older": hits_random_machine(operator_faults.stop_for_older),
     "upgrade rolled back": operator_faults.roll_back,
     "replaced in place": operator_faults.replace_in_place,
     "left and came back": operator_faults.leave,
@@ -105,13 +105,13 @@ LATER_FAULTS: Mapping[str, Fault] = {
     "partition out of memory": server_faults.fill_partition,
     "repartition": operator_faults.repartition,
     "repartition again": operator_faults.repartition,
-    "installations spoiled": operator_faults.roll_out_spoiled,
-    "installations spoiled again": operator_faults.roll_out_spoiled,
+    "installations spoiled": operator_faults.roll_out_broken_installs,
+    "installations spoiled again": operator_faults.roll_out_broken_installs,
     "program refused a downgrade": operator_faults.refuse_downgrade,
 }
 
 # These are never drawn: `seed_plan` puts them into the seeds in which they can happen.
-GIVEN_UP = "takeover given up"
+TAKEOVER_ABORTED = "takeover given up"
 PUT_BACK_IN_BAKE = "put back during the bake time"
 CRASH_LOOP = "container crashes in a loop"
 SLOW_ROLLOUT = "slow rollout started"
@@ -124,7 +124,7 @@ _LONG_S = (10.0, 25.0)
 FAULTS: Mapping[str, Fault] = {
     **FIRST_FAULTS,
     **LATER_FAULTS,
-    GIVEN_UP: operator_faults.give_up_a_takeover,
+    TAKEOVER_ABORTED: operator_faults.abort_takeover,
     PUT_BACK_IN_BAKE: operator_faults.put_back_while_baking,
     CRASH_LOOP: node_faults.crash_in_a_loop,
     HIDDEN_FAILOVER: server_faults.fail_over_unseen,

@@ -30,7 +30,7 @@ class Injection:
         candidates = [m for m in self.world.machines.values() if (m.node is not None) is alive]
         return self.rng.choice(candidates) if candidates else None
 
-    def strike(self, happens: Callable[[Machine], None]) -> bool:
+    def hit_random_machine(self, happens: Callable[[Machine], None]) -> bool:
         """Call `happens` with a random running machine; return False if there is none."""
         machine = self.pick_machine()
         if machine is None:
@@ -39,20 +39,20 @@ class Injection:
         return True
 
     def set_for_a_while(
-        self, thing: object, name: str, value: object, low_s: float, high_s: float
+        self, target: object, name: str, value: object, low_s: float, high_s: float
     ) -> None:
-        """Set the attribute `name` of `thing` to `value`, and reset it after a random delay.
+        """Set the attribute `name` of `target` to `value`, and reset it after a random delay.
 
         The delay is between `low_s` and `high_s`. The attribute is then set to the empty value of
         its type, such as False or 0, rather than to its previous value.
         """
-        setattr(thing, name, value)
-        self.later(low_s, high_s, lambda: setattr(thing, name, type(value)()))
+        setattr(target, name, value)
+        self.later(low_s, high_s, lambda: setattr(target, name, type(value)()))
 
-    def unset_for_a_while(self, thing: object, name: str, low_s: float, high_s: float) -> None:
+    def unset_for_a_while(self, target: object, name: str, low_s: float, high_s: float) -> None:
         """Set a boolean attribute to False, and back to True after a random delay."""
-        setattr(thing, name, False)
-        self.later(low_s, high_s, lambda: setattr(thing, name, True))
+        setattr(target, name, False)
+        self.later(low_s, high_s, lambda: setattr(target, name, True))
 
     def later(self, low_s: float, high_s: float, action: Callable[[], object]) -> None:
         """Schedule an action after a random delay between `low_s` and `high_s`."""
@@ -71,7 +71,7 @@ class Injection:
 Fault: TypeAlias = Callable[[Injection], bool | None]  # False if the fault could not happen
 
 
-def on_a_machine(
+def hits_random_machine(
     happen: Callable[Concatenate[Injection, Machine, _Options], bool | None],
 ) -> Callable[Concatenate[Injection, _Options], bool]:
     """Decorator: turn a function into a simulated fault that strikes a random running machine.
@@ -80,8 +80,10 @@ def on_a_machine(
     the fault has happened: False if no machine runs, or if the original function returns False.
     """
 
-    def strike(fault: Injection, /, *args: _Options.args, **kwargs: _Options.kwargs) -> bool:
+    def hit_random_machine(
+        fault: Injection, /, *args: _Options.args, **kwargs: _Options.kwargs
+    ) -> bool:
         machine = fault.pick_machine()
         return machine is not None and happen(fault, machine, *args, **kwargs) is not False
 
-    return strike
+    return hit_random_machine

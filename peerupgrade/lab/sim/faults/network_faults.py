@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.lab.sim.faults.injection import Injection, hits_random_machine
 from peerupgrade.lab.sim.machines.machine import Machine
-from peerupgrade.lab.sim.machines.network import CALM_DELAY_S
+from peerupgrade.lab.sim.machines.network import NORMAL_DELAY_S
 
 _WHILE_S = (0.5, 4.0)
 
@@ -23,10 +23,10 @@ def delay(fault: Injection) -> None:
     """Delay all network messages for a while, so that some overtake others."""
     network = fault.world.network
     network.delay_s = (0.001, fault.rng.choice((0.05, 0.4)))
-    fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", CALM_DELAY_S))
+    fault.later(*_WHILE_S, lambda: setattr(network, "delay_s", NORMAL_DELAY_S))
 
 
-@on_a_machine
+@hits_random_machine
 def slow_link(fault: Injection, machine: Machine) -> None:
     """Delay the messages to and from a random machine for a few seconds."""
     machine.link.delay_s = fault.rng.choice((0.1, 0.6))
@@ -38,7 +38,7 @@ def cut_locks(fault: Injection) -> bool:
     return bool(fault.world.locks) and cut(fault, ("locks_cut",))
 
 
-@on_a_machine
+@hits_random_machine
 def cut(
     fault: Injection,
     machine: Machine,
@@ -63,24 +63,24 @@ def reconnect(fault: Injection, machine: Machine) -> None:
     fault.world.network.resubscribe(machine)
 
 
-def part(fault: Injection) -> bool:
+def partition_gossip(fault: Injection) -> bool:
     """Keep two halves of the cluster from exchanging gossip packets; both still reach the store."""
     network, places = fault.world.network, sorted(fault.world.machines)
     if not fault.world.config.gossip_s:
         return False
     half = frozenset(fault.rng.sample(places, len(places) // 2))
-    fault.set_for_a_while(network, "parted", half, 0.5, 10.0)
+    fault.set_for_a_while(network, "partitioned", half, 0.5, 10.0)
     return True
 
 
 def disturb_gossip(fault: Injection, flag: str) -> bool:
     """Drop the gossip packets from ("mute") or to ("deaf") a random node for a while."""
-    return fault.world.config.gossip_s > 0 and fault.strike(
+    return fault.world.config.gossip_s > 0 and fault.hit_random_machine(
         lambda machine: fault.set_for_a_while(machine.link, flag, True, 0.5, 10.0)
     )
 
 
-@on_a_machine
+@hits_random_machine
 def disturb_bus(fault: Injection, machine: Machine, flag: str) -> None:
     """Drop ("bus_cut") or reorder ("bus_reorders") a machine's broadcasts for a while."""
     setattr(machine.link, flag, True)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from peerupgrade.core.messages.effects import PersistedState
 from peerupgrade.lab.sim.crashpoints import CRASH_POINTS
-from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.lab.sim.faults.injection import Injection, hits_random_machine
 from peerupgrade.lab.sim.machines.kernel import Trap
 from peerupgrade.lab.sim.machines.machine import Machine
 
 _PAUSES_S = (0.2, 1.0, 4.0, 12.0, 25.0)
 # Crash points that few runs reach are armed more often. A point gets the weight of the first of
 # these words that its name contains.
-_RARE = {
+_RARE_WEIGHTS = {
     "adjusted": 40,
     "leave": 4,
     "exclude": 4,
@@ -26,20 +26,20 @@ _RARE = {
     "commit": 4,
 }
 _WEIGHTS = [
-    next((weight for word, weight in _RARE.items() if word in point.split()), 1)
+    next((weight for word, weight in _RARE_WEIGHTS.items() if word in point.split()), 1)
     for point in CRASH_POINTS
 ]
 _FLAPS = 4
 # The probability that a program which exits keeps crashing for a while.
-_CRASH_LOOPS = 0.6
+_CRASH_LOOP_CHANCE = 0.6
 
 
 def kill(fault: Injection, for_s: tuple[float, float] = (0.05, 8.0)) -> bool:
     """Kill a random node, and start it again after a time within `for_s`."""
-    return fault.strike(lambda machine: fault.restart(machine, *for_s))
+    return fault.hit_random_machine(lambda machine: fault.restart(machine, *for_s))
 
 
-@on_a_machine
+@hits_random_machine
 def kill_and_wipe(fault: Injection, machine: Machine) -> None:
     """Kill a random node and erase its disk, then start it again."""
     fault.restart(machine, 0.05, 8.0)
@@ -55,7 +55,9 @@ def flap(fault: Injection, machine: Machine, times: int = _FLAPS) -> None:
 
 def pause(fault: Injection) -> bool:
     """Pause a random process, as with SIGSTOP, perhaps until its lock or its lease has expired."""
-    return fault.strike(lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S)))
+    return fault.hit_random_machine(
+        lambda machine: fault.world.pause(machine, fault.rng.choice(_PAUSES_S))
+    )
 
 
 def arm(fault: Injection) -> None:
@@ -81,7 +83,7 @@ def arm_at(fault: Injection, point: str) -> None:
 def jump_clock(fault: Injection) -> bool:
     """Make a machine's clock jump forward, as after the machine has slept."""
     jump_s = fault.rng.choice((0.5, 3.0, 60.0))
-    return fault.strike(
+    return fault.hit_random_machine(
         lambda machine: fault.world.set_clock(machine, drift=machine.drift, jump_s=jump_s)
     )
 
@@ -89,10 +91,10 @@ def jump_clock(fault: Injection) -> bool:
 def drift_clock(fault: Injection) -> bool:
     """Make a random machine's clock run almost 1% too fast or too slow."""
     drift = fault.rng.choice((0.991, 1.009))
-    return fault.strike(lambda machine: fault.world.set_clock(machine, drift=drift))
+    return fault.hit_random_machine(lambda machine: fault.world.set_clock(machine, drift=drift))
 
 
-@on_a_machine
+@hits_random_machine
 def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, float]) -> None:
     """Set a failure flag of a random `Machine`, such as `disk_full`, for a random time."""
     fault.set_for_a_while(machine, flag, True, *for_s)
@@ -101,13 +103,13 @@ def disturb(fault: Injection, machine: Machine, flag: str, for_s: tuple[float, f
 def fail_callback(fault: Injection) -> bool:
     """Make a random program's callback for a new acting version fail a few times."""
     times = fault.rng.randint(1, 3)
-    return fault.strike(lambda machine: setattr(machine, "callback_fails", times))
+    return fault.hit_random_machine(lambda machine: setattr(machine, "callback_fails", times))
 
 
 def hang_callback(fault: Injection) -> bool:
     """Make a random program's callback for a new acting version take seconds, for a while."""
     hangs_s = fault.rng.choice((1.0, 6.0))
-    return fault.strike(
+    return fault.hit_random_machine(
         lambda machine: fault.set_for_a_while(machine, "callback_hangs_s", hangs_s, 1.0, 10.0)
     )
 
@@ -118,7 +120,7 @@ def end_program(fault: Injection) -> bool:
     if not machines:
         return False
     machine = fault.rng.choice(machines)
-    if fault.rng.random() < _CRASH_LOOPS:
+    if fault.rng.random() < _CRASH_LOOP_CHANCE:
         fault.set_for_a_while(machine, "unhealthy", True, 1.0, 8.0)
     fault.world.programs.end(machine, 0.0)
     return True
@@ -131,24 +133,24 @@ def fail_once_everywhere(fault: Injection, counter: str) -> bool:
     return bool(fault.world.machines)
 
 
-@on_a_machine
+@hits_random_machine
 def start_copy(fault: Injection, victim: Machine) -> None:
     """Clone the machine `victim` with its disk, so that two nodes have the same identity."""
     # Before its admission, the node and its copy would count as one and the same start.
     if victim.disk.admitted_token == victim.disk.token:
         disk, lost = victim.disk, victim.disk_lost
-        _start_namesake(fault, Machine(victim.name, victim.version, disk=disk, disk_lost=lost))
+        _start_duplicate(fault, Machine(victim.name, victim.version, disk=disk, disk_lost=lost))
 
 
-@on_a_machine
+@hits_random_machine
 def start_impostor(fault: Injection, victim: Machine) -> None:
     """Start a second node with a running node's name, on another machine with an empty disk."""
-    _start_namesake(
+    _start_duplicate(
         fault, Machine(victim.name, fault.rng.randint(0, victim.version), disk_lost=True)
     )
 
 
-def _start_namesake(fault: Injection, machine: Machine) -> None:
+def _start_duplicate(fault: Injection, machine: Machine) -> None:
     """Start a second machine with a name that is taken. The "*" in its place marks it as such."""
     machine.place = f"{machine.name}*{len(fault.world.machines)}"
     fault.world.machines[machine.place] = machine

@@ -25,7 +25,7 @@ from peerupgrade.core.raising.repartition import ChangePartitions
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.crashpoints import around
-from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.lab.sim.faults.injection import Injection, hits_random_machine
 from peerupgrade.lab.sim.faults.node_faults import arm_at
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.orchestrator import BUDGET, Orchestrator
@@ -41,7 +41,7 @@ _ROLLOUT_POINTS = around(
     DecisionKind.PROBATION_PASSED,
     DecisionKind.PROBATION_WITHDRAWN,
 )
-_VOID_POINTS = around(DecisionKind.BAKE_VOID)
+_BAKE_VOID_POINTS = around(DecisionKind.BAKE_VOID)
 _LEVEL_POINTS = around(DecisionKind.LEVEL_RAISED)
 _REPARTITION_POINTS = around(
     DecisionKind.WRITES_CLOSED, DecisionKind.MOVING, DecisionKind.REPARTITIONED
@@ -49,43 +49,43 @@ _REPARTITION_POINTS = around(
 _MOVE_POINTS = ("before moverecords", "after moverecords")
 _LEAVE_POINTS = ("before leave", "after leave")
 # The probability that a trap is set at one of the crash points above.
-_ARMED = 0.5
+_ARM_CHANCE = 0.5
 # The same for the crash points at which documents are moved.
-_MOVE_ARMED = 0.1
+_MOVE_ARM_CHANCE = 0.1
 # The probability that an operator whose downgrade is refused sends it to the store directly.
-_BLIND = 0.05
+_BYPASS_CHANCE = 0.05
 # The probability that a rollout with broken installations is rolled back.
-_REGRETS_SPOILED = 0.8
+_BROKEN_ROLLBACK_CHANCE = 0.8
 # The probabilities that an operator undoes a change (an older release or a probation), and that an
 # agent gets SIGHUP instead of a restart.
-_REGRETS, _SIGHUPS = 0.4, 0.7
+_UNDO_CHANCE, _SIGHUP_CHANCE = 0.4, 0.7
 # The probabilities that a second abort follows the first, and that a command has `--now`.
-_CONTRADICTS, _HURRIES = 0.5, 0.3
+_SECOND_ABORT_CHANCE, _NOW_CHANCE = 0.5, 0.3
 # How often an operator checks for a probation to interrupt.
-_DOUBTS = 12
+_PROBATION_POLLS = 12
 # The probability that a rollout only prepares its release.
-_TRIES_FIRST = 0.2
+_PREPARE_ONLY_CHANCE = 0.2
 # The probability that a freeze is ended early.
-_THAWS = 0.3
+_LIFT_FREEZE_CHANCE = 0.3
 # The probability that a rollout only restarts the nodes.
-_RESTARTS = 0.05
+_RESTART_CHANCE = 0.05
 # The probability that a rollout runs a task which fails on one node.
-_TASKS = 0.05
+_TASK_CHANCE = 0.05
 # How often an operator asks to retry that task.
 _RETRIES = 5
 # The probability that a downgrade also installs the older release.
-_REINSTALLS = 0.5
+_REINSTALL_CHANCE = 0.5
 # The probability that a rollout returns to the acting version, or a node to an older peerupgrade.
-_BACK = 0.2
+_BACK_CHANCE = 0.2
 # How many protocol levels of future releases of peerupgrade are simulated.
 _NEWER_LEVELS = 2
 # How often an operator repeats a refused downgrade or rollout.
-_ASKS = 60
+_MAX_ATTEMPTS = 60
 # How often an operator checks whether the short moment for an abort or a rollback has come.
-_WATCHES = 50
+_MAX_POLLS = 50
 
 
-@on_a_machine
+@hits_random_machine
 def upgrade(fault: Injection, machine: Machine, releases: int) -> bool:
     """Move a random node ahead by a number of `releases`, and restart it."""
     if machine.version + releases >= len(fault.world.versions):
@@ -102,7 +102,7 @@ def replace_in_place(fault: Injection) -> bool:
     because their program would have to restart. Return False if no agent is running, or if the
     chosen agent already has the newest release.
     """
-    agents = [m for m in fault.world.machines.values() if m.node and not m.has_program]
+    agents = [m for m in fault.world.machines.values() if m.node and not m.is_embedded]
     machine = fault.rng.choice(agents) if agents else None
     if machine is None or machine.version + 1 >= len(fault.world.versions):
         return False
@@ -120,22 +120,22 @@ def put_back(fault: Injection) -> bool:
     machine = fault.rng.choice(machines)
     newer = machine.version
     _replace(fault, machine, fault.rng.randrange(newer))
-    if fault.rng.random() < _REGRETS:
+    if fault.rng.random() < _UNDO_CHANCE:
         fault.later(0.1, 8.0, lambda: _replace(fault, machine, max(machine.version, newer)))
     return True
 
 
-def put_back_while_baking(fault: Injection, looks: int = _WATCHES) -> None:
+def put_back_while_baking(fault: Injection, polls: int = _MAX_POLLS) -> None:
     """Wait until a bake time runs, and then install an older release, as a platform may do.
 
     A bake time is so short that a rollback at a random time almost never meets it.
     """
     record = fault.world.store.state.record
     if record is not None and record.bake is not None and not record.bake.is_over:
-        arm_at(fault, fault.rng.choice(_VOID_POINTS))
+        arm_at(fault, fault.rng.choice(_BAKE_VOID_POINTS))
         put_back(fault)
-    elif looks:
-        fault.later(0.1, 0.2, partial(put_back_while_baking, fault, looks - 1))
+    elif polls:
+        fault.later(0.1, 0.2, partial(put_back_while_baking, fault, polls - 1))
 
 
 def _replace(fault: Injection, machine: Machine, version: int) -> None:
@@ -145,16 +145,16 @@ def _replace(fault: Injection, machine: Machine, version: int) -> None:
         return
     machine.version = version
     machine.older_unreported = True
-    if machine.node is not None and not machine.has_program and fault.rng.random() < _SIGHUPS:
+    if machine.node is not None and not machine.is_embedded and fault.rng.random() < _SIGHUP_CHANCE:
         world.reload(machine)
     else:
         fault.restart(machine, 0.05, 3.0)
 
 
-@on_a_machine
+@hits_random_machine
 def replace_agent(fault: Injection, machine: Machine) -> None:
     """Restart a random node with the next protocol level, or sometimes with the previous one."""
-    change = -1 if fault.rng.random() < _BACK else 1
+    change = -1 if fault.rng.random() < _BACK_CHANCE else 1
     machine.level = min(max(LOWEST_LEVEL, machine.level + change), HIGHEST_LEVEL + _NEWER_LEVELS)
     fault.restart(machine, 0.05, 1.0)
 
@@ -189,7 +189,7 @@ def freeze(fault: Injection) -> bool:
     ends_ms = begins_ms + fault.rng.randint(500, 10_000)
     frozen = Freeze(f"{begins_ms}..{ends_ms}", begins_ms, ends_ms, "operator", "holidays")
     _set_freezes(fault, (*record.freezes, frozen))
-    if fault.rng.random() < _THAWS:
+    if fault.rng.random() < _LIFT_FREEZE_CHANCE:
         fault.later(0.5, 5.0, lambda: _set_freezes(fault, ()))
     return True
 
@@ -200,15 +200,15 @@ def repartition(fault: Injection) -> bool:
     if not world.config.writes:
         return False
     # From now on, the programs also read and delete documents, which a move must get right.
-    if world.application.varied is None:
-        world.application.varied = Random(fault.rng.getrandbits(64))
-    if fault.rng.random() < _ARMED:
+    if world.application.operation_rng is None:
+        world.application.operation_rng = Random(fault.rng.getrandbits(64))
+    if fault.rng.random() < _ARM_CHANCE:
         arm_at(fault, fault.rng.choice(_REPARTITION_POINTS))
     is_accepted = world.command(ChangePartitions(fault.rng.randint(1, 5), "operator"))
     # This trap is always set, because few runs reach it: a replica must be missing, too.
     if is_accepted:
         arm_at(fault, fault.rng.choice(around(DecisionKind.REPARTITION_REPEATED)))
-        if fault.rng.random() < _MOVE_ARMED:
+        if fault.rng.random() < _MOVE_ARM_CHANCE:
             arm_at(fault, fault.rng.choice(_MOVE_POINTS))
     return is_accepted
 
@@ -265,11 +265,11 @@ def lower_acting_version(fault: Injection) -> bool:
     installed on the nodes. Sometimes the operator skips the command's own safety check, so that the
     master must refuse an unsafe downgrade. Return False if the store has no cluster yet.
     """
-    _ask_for_downgrade(fault, _ASKS)
+    _ask_for_downgrade(fault, _MAX_ATTEMPTS)
     return fault.world.store.state.record is not None
 
 
-@on_a_machine
+@hits_random_machine
 def refuse_downgrade(fault: Injection, machine: Machine) -> bool:
     """Start a downgrade that one random program fails to follow, and abort the rollout later."""
     fault.set_for_a_while(machine, "refuses_older", True, 10.0, 25.0)
@@ -277,7 +277,7 @@ def refuse_downgrade(fault: Injection, machine: Machine) -> bool:
     return lower_acting_version(fault)
 
 
-def _ask_for_downgrade(fault: Injection, asks: int) -> None:
+def _ask_for_downgrade(fault: Injection, attempts: int) -> None:
     world, record = fault.world, fault.world.store.state.record
     older = [release for release in world.versions if world.acting and release < world.acting]
     version = fault.rng.choice(older[-2:]) if older else None
@@ -285,18 +285,18 @@ def _ask_for_downgrade(fault: Injection, asks: int) -> None:
         arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
         fault.later(2.0, 9.0, world.release_hold)
         return
-    if record is not None and version and world.store.up and fault.rng.random() < _BLIND:
+    if record is not None and version and world.store.up and fault.rng.random() < _BYPASS_CHANCE:
         asked = Downgrade(version, "operator", "slow", 0)
         request = SetDowngrade(record.revision, asked, "downgrade", "operator", "slow")
         world.execute(request, "operator")
         arm_at(fault, fault.rng.choice(_DOWNGRADE_POINTS))
-    if asks:
-        fault.later(0.1, 1.0, lambda: _ask_for_downgrade(fault, asks - 1))
+    if attempts:
+        fault.later(0.1, 1.0, lambda: _ask_for_downgrade(fault, attempts - 1))
 
 
 def _downgrade_to(fault: Injection, version: Version) -> RequestDowngrade | StartDowngrade:
-    if fault.rng.random() < _REINSTALLS:
-        return StartDowngrade(version, "operator", "slow", _carefully(fault))
+    if fault.rng.random() < _REINSTALL_CHANCE:
+        return StartDowngrade(version, "operator", "slow", _cautious_strategy(fault))
     return RequestDowngrade(version, "operator", "slow")
 
 
@@ -317,13 +317,15 @@ def roll_out(fault: Injection) -> bool:
     world = fault.world
     newer = [release for release in world.versions if world.acting and release > world.acting]
     drawn = fault.rng.random() if world.acting else 1.0
-    if world.acting and drawn < _BACK:
+    if world.acting and drawn < _BACK_CHANCE:
         back = fault.rng.choice((commands.StartRollout, StartDowngrade))
-        return world.command(back(world.acting, "operator", strategy=_carefully(fault)))
-    if drawn < _BACK + _TASKS:
+        return world.command(back(world.acting, "operator", strategy=_cautious_strategy(fault)))
+    if drawn < _BACK_CHANCE + _TASK_CHANCE:
         return _run_failing_task(fault)
-    if drawn < _BACK + _TASKS + _RESTARTS:
-        return world.command(commands.StartTask("restart", "operator", strategy=_carefully(fault)))
+    if drawn < _BACK_CHANCE + _TASK_CHANCE + _RESTART_CHANCE:
+        return world.command(
+            commands.StartTask("restart", "operator", strategy=_cautious_strategy(fault))
+        )
     strategy = Strategy(
         BUDGET,
         canary=fault.rng.choice((0, 0, 1)),
@@ -336,14 +338,14 @@ def roll_out(fault: Injection) -> bool:
         on_unhealthy=fault.rng.choice((*OnUnhealthy,)),
         stages=fault.rng.choice(("", "1:1s,2")),
     )
-    first = bool(world.config.prepares) and fault.rng.random() < _TRIES_FIRST
+    prepare_only = bool(world.config.prepares) and fault.rng.random() < _PREPARE_ONLY_CHANCE
     started = bool(newer) and world.command(
-        commands.StartRollout(newer[0], "operator", strategy=strategy, prepare_only=first)
+        commands.StartRollout(newer[0], "operator", strategy=strategy, prepare_only=prepare_only)
     )
-    if started and fault.rng.random() < _ARMED:
+    if started and fault.rng.random() < _ARM_CHANCE:
         arm_at(fault, fault.rng.choice(_ROLLOUT_POINTS))
     if started and strategy.probation_ms:
-        _doubt(fault, _DOUBTS)
+        _interrupt_probation(fault, _PROBATION_POLLS)
     return started
 
 
@@ -364,7 +366,7 @@ def roll_out_slowly(fault: Injection) -> bool:
 
 def _run_failing_task(fault: Injection) -> bool:
     """Run a task that fails on one node. The rollout skips that node, and an operator retries."""
-    strategy, task = _carefully(fault), fault.rng.choice(("restart", "patch"))
+    strategy, task = _cautious_strategy(fault), fault.rng.choice(("restart", "patch"))
     if not fault.world.command(commands.StartTask(task, "operator", strategy=strategy)):
         return False
     machine = fault.pick_machine()
@@ -376,19 +378,19 @@ def _run_failing_task(fault: Injection) -> bool:
     return True
 
 
-def _carefully(fault: Injection) -> Strategy:
+def _cautious_strategy(fault: Injection) -> Strategy:
     return Strategy(BUDGET, soak_ms=fault.rng.choice((0, 1500)), failures=1)
 
 
-def _doubt(fault: Injection, looks: int) -> None:
-    """Roll back or pause a probation at random, checking for one up to `looks` more times."""
+def _interrupt_probation(fault: Injection, polls: int) -> None:
+    """Roll back or pause a probation at random, checking for one up to `polls` more times."""
     record = fault.world.store.state.record
-    if record is not None and record.probation is not None and fault.rng.random() < _REGRETS:
+    if record is not None and record.probation is not None and fault.rng.random() < _UNDO_CHANCE:
         stop = commands.AbortRollout("operator", "errors", rollback=True)
-        if fault.rng.random() < _HURRIES or not fault.world.command(stop):
+        if fault.rng.random() < _NOW_CHANCE or not fault.world.command(stop):
             pause_rollout(fault)
-    elif looks:
-        fault.later(0.5, 2.0, partial(_doubt, fault, looks - 1))
+    elif polls:
+        fault.later(0.5, 2.0, partial(_interrupt_probation, fault, polls - 1))
 
 
 def _windows(fault: Injection) -> tuple[str, ...]:
@@ -410,22 +412,22 @@ def roll_out_bad(fault: Injection) -> bool:
     return True
 
 
-def roll_out_spoiled(fault: Injection, asks: int = _ASKS) -> None:
+def roll_out_broken_installs(fault: Injection, attempts: int = _MAX_ATTEMPTS) -> None:
     """Start a rollout whose installations may go wrong, and usually roll it back later.
 
     An installation can end in another version, or leave a version that cannot be read. If the
-    rollout is refused, it is tried up to `asks` more times.
+    rollout is refused, it is tried up to `attempts` more times.
     """
     if roll_out(fault):
         for machine in fault.world.machines.values():
-            machine.install_ends = fault.rng.choice((None, -1, 0, 0, 1))
-        if fault.rng.random() < _REGRETS_SPOILED:
+            machine.install_offset = fault.rng.choice((None, -1, 0, 0, 1))
+        if fault.rng.random() < _BROKEN_ROLLBACK_CHANCE:
             fault.later(1.0, 15.0, partial(abort_rollout, fault, rollback=True))
-    elif asks:
-        fault.later(0.1, 1.0, partial(roll_out_spoiled, fault, asks - 1))
+    elif attempts:
+        fault.later(0.1, 1.0, partial(roll_out_broken_installs, fault, attempts - 1))
 
 
-def give_up_a_takeover(fault: Injection, looks: int = _WATCHES) -> None:
+def abort_takeover(fault: Injection, polls: int = _MAX_POLLS) -> None:
     """Start a rollout, and abort it or skip a node just as a new release starts beside the old.
 
     That moment is so short that an abort at a random time almost never meets it.
@@ -440,10 +442,10 @@ def give_up_a_takeover(fault: Injection, looks: int = _WATCHES) -> None:
             if fault.rng.random() < 0.5:
                 abort_rollout(fault, rollback=False)
             else:
-                world.command(commands.SkipNode(machine.name, "operator", now=_hurries(fault)))
+                world.command(commands.SkipNode(machine.name, "operator", now=_draw_now(fault)))
             return
-    if looks:
-        fault.later(0.1, 0.2, partial(give_up_a_takeover, fault, looks - 1))
+    if polls:
+        fault.later(0.1, 0.2, partial(abort_takeover, fault, polls - 1))
 
 
 def pause_rollout(fault: Injection) -> bool:
@@ -462,40 +464,40 @@ def retry_or_skip(fault: Injection) -> bool:
     names = [turn.node for turn in record.rollout.turns] or sorted(world.store.state.members)
     name = fault.rng.choice(names) if names else ""
     again = fault.rng.random() < 0.6
-    left_out = commands.SkipNode(name, "operator", now=_hurries(fault))
+    left_out = commands.SkipNode(name, "operator", now=_draw_now(fault))
     return world.command(commands.RetryNode(name, "operator") if again else left_out)
 
 
 def abort_rollout(fault: Injection, *, rollback: bool) -> bool:
     """Abort the rollout, and sometimes once more with random options, perhaps after its end."""
     other = commands.AbortRollout(
-        "operator", rollback=fault.rng.random() < 0.5, now=_hurries(fault)
+        "operator", rollback=fault.rng.random() < 0.5, now=_draw_now(fault)
     )
-    if fault.rng.random() < _CONTRADICTS:
+    if fault.rng.random() < _SECOND_ABORT_CHANCE:
         fault.later(0.0, 8.0, partial(fault.world.command, other))
     return fault.world.command(
-        commands.AbortRollout("operator", rollback=rollback, now=_hurries(fault))
+        commands.AbortRollout("operator", rollback=rollback, now=_draw_now(fault))
     )
 
 
-def _hurries(fault: Injection) -> bool:
+def _draw_now(fault: Injection) -> bool:
     """Draw whether a command interrupts the running steps, as with `--now`."""
-    return fault.rng.random() < _HURRIES
+    return fault.rng.random() < _NOW_CHANCE
 
 
 def leave(fault: Injection) -> bool:
     """Make a random node leave the cluster, and start it again a few seconds later."""
-    if fault.rng.random() < _ARMED:
+    if fault.rng.random() < _ARM_CHANCE:
         arm_at(fault, fault.rng.choice(_LEAVE_POINTS))
 
     def go(machine: Machine) -> None:
         fault.world.feed(machine, Stop(leave=True))
         fault.revive_later(1.2, 6.0, machine)
 
-    return fault.strike(go)
+    return fault.hit_random_machine(go)
 
 
-@on_a_machine
+@hits_random_machine
 def mark_away(fault: Injection, machine: Machine) -> None:
     """Take a random node out of service for a while, by marking it as away."""
     fault.world.feed(machine, SetAway(True))
@@ -546,7 +548,7 @@ def exclude_stopped(fault: Injection) -> bool:
     return _exclude(fault, machine, confirm_stopped=True)
 
 
-@on_a_machine
+@hits_random_machine
 def exclude_by_lease(fault: Injection, machine: Machine) -> bool:
     """Try to exclude a running node, which the store must refuse until its lease has ended (R7)."""
     return _exclude(fault, machine, confirm_stopped=False)

@@ -15,7 +15,7 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.core.rollout import commands
 from peerupgrade.lab.sim.crashpoints import around
-from peerupgrade.lab.sim.faults.injection import Injection, on_a_machine
+from peerupgrade.lab.sim.faults.injection import Injection, hits_random_machine
 from peerupgrade.lab.sim.faults.node_faults import arm_at
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.orchestrator import BUDGET
@@ -30,7 +30,7 @@ RARE_POINTS = around(
     DecisionKind.HOLD_ENDED,
 )
 # How often the operator checks whether the rollout has ended.
-_LOOKS = 100
+_MAX_POLLS = 100
 
 
 def arm(fault: Injection) -> None:
@@ -39,7 +39,7 @@ def arm(fault: Injection) -> None:
         arm_at(fault, point)
 
 
-@on_a_machine
+@hits_random_machine
 def form_with_older_agent(fault: Injection, machine: Machine) -> None:
     """Run the previous release of peerupgrade on a random node for a while.
 
@@ -69,16 +69,16 @@ def abort_and_retire(fault: Injection) -> bool:
         return False
     abort = commands.AbortRollout("operator", rollback=False)
     fault.later(4.0, 12.0, partial(world.command, abort))
-    _retire_when_ended(fault, newer, _LOOKS)
+    _retire_when_ended(fault, newer, _MAX_POLLS)
     return True
 
 
-def _retire_when_ended(fault: Injection, newer: Version, looks: int) -> None:
+def _retire_when_ended(fault: Injection, newer: Version, polls: int) -> None:
     world, record = fault.world, fault.world.store.state.record
     if record is not None and record.rollout is None:
         for machine in world.machines.values():
             if machine.node is not None and world.versions[machine.version] < newer:
                 world.feed(machine, Stop(leave=True))
                 fault.revive_later(3.0, 8.0, machine)
-    elif looks:
-        fault.later(0.1, 0.3, partial(_retire_when_ended, fault, newer, looks - 1))
+    elif polls:
+        fault.later(0.1, 0.3, partial(_retire_when_ended, fault, newer, polls - 1))

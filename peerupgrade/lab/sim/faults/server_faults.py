@@ -16,7 +16,7 @@ def restart(fault: Injection, *, loses_writes: bool) -> bool:
         return False
     store.up = False
 
-    def back() -> None:
+    def come_back() -> None:
         if loses_writes:
             store.lose()
             world.observe(world, WritesLost())
@@ -24,7 +24,7 @@ def restart(fault: Injection, *, loses_writes: bool) -> bool:
             store.restart()
         world.network.resubscribe(*world.machines.values())
 
-    fault.later(0.1, 3.0 if loses_writes else 6.0, back)
+    fault.later(0.1, 3.0 if loses_writes else 6.0, come_back)
     return True
 
 
@@ -83,12 +83,12 @@ def restart_partition(fault: Injection, *, loses_writes: bool) -> bool:
     store = fault.rng.choice(running)
     store.up = False
 
-    def back() -> None:
+    def come_back() -> None:
         if not store.up:
             (store.lose if loses_writes else store.restart)()
             fault.world.observe(fault.world, PartitionRestarted())
 
-    fault.later(0.1, 3.0, back)
+    fault.later(0.1, 3.0, come_back)
     return True
 
 
@@ -128,8 +128,8 @@ def jump_clock(fault: Injection) -> bool:
     return True
 
 
-def lose_lock_server(fault: Injection, *, amnesia: bool) -> bool:
-    """Make one of the servers that elect the master hang or, with `amnesia`, lose its state.
+def lose_lock_server(fault: Injection, *, loses_state: bool) -> bool:
+    """Make one of the servers that elect the master hang or, with `loses_state`, lose its state.
 
     An emptied server stays down for the whole lifetime of the master's lock, as the Redlock
     algorithm requires. It has also forgotten the number of the last master's term, which tests that
@@ -138,8 +138,8 @@ def lose_lock_server(fault: Injection, *, amnesia: bool) -> bool:
     if not fault.world.locks:
         return False
     server = fault.rng.choice(fault.world.locks)
-    if amnesia:
+    if loses_state:
         server.state = LockState()
-    down_s = fault.world.config.ttl_s if amnesia else 0.5
+    down_s = fault.world.config.ttl_s if loses_state else 0.5
     fault.unset_for_a_while(server, "up", down_s, down_s + 5.0)
     return True

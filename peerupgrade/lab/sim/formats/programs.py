@@ -42,13 +42,14 @@ class Release:
     def target(self, collection: str, acting: Version | None) -> str:
         """Return the format that this release writes at a version, or "" if it has none."""
         return max(
-            (one for one in self.formats.get(collection, ()) if one <= str(acting)), default=""
+            (format_ for format_ in self.formats.get(collection, ()) if format_ <= str(acting)),
+            default="",
         )
 
     def converts(self, collection: str, stored: str, target: str) -> bool:
         """True if this release has all functions for a conversion in either direction."""
         known = self.formats.get(collection, ())
-        passed = {one for one in known if target < one <= stored}
+        passed = {format_ for format_ in known if target < format_ <= stored}
         return stored in known and target in known and not passed & self.one_way
 
 
@@ -83,7 +84,7 @@ class FormatWorld(World):
         release = self.releases[self.versions.index(config.installed)]
         known = {name: tuple(map(parse_version, texts)) for name, texts in release.formats.items()}
         reversible = {
-            name: tuple(one for one in formats[1:] if one.text not in release.one_way)
+            name: tuple(format_ for format_ in formats[1:] if format_.text not in release.one_way)
             for name, formats in known.items()
         }
         is_older = config.id in self.config.older
@@ -145,14 +146,16 @@ class FormatWorld(World):
 
     # --- checks -----------------------------------------------------------------------------------
 
-    def _check(self, _world: Kernel, what: observed.Observed) -> None:
-        match what:
+    def _check(self, _world: Kernel, event: observed.Observed) -> None:
+        match event:
             case observed.WritesLost() | observed.PartitionRestarted():
                 self.has_lost_data |= not self.config.with_replica
                 self._expected = self._values()
             case observed.StoreServed(store, Write(_, name, changes), Written()):
                 stored = store.state.collections[name].documents
-                self._expected |= {(name, one.key): _value(stored[one.key]) for one in changes}
+                self._expected |= {
+                    (name, change.key): _value(stored[change.key]) for change in changes
+                }
             case observed.StoreServed(_, Commit(record=record), Done(), before) if before:
                 if self._values() != self._expected:
                     raise ViolationError("S11: a conversion has changed a value or an expiry")
@@ -171,7 +174,7 @@ class FormatWorld(World):
         installed = {member.installed for member in self.store.state.members.values()}
         releases = [self.releases[self.versions.index(version)] for version in installed]
         for name, format_ in () if self.has_lost_data else sorted(self.formats()):
-            known = {one for release in releases for one in release.formats.get(name, ())}
+            known = {format_ for release in releases for format_ in release.formats.get(name, ())}
             if known and format_ not in known:
                 raise ViolationError(f"S71: raised to {acting}, and nobody reads {name} {format_}")
 

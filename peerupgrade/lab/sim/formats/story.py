@@ -35,7 +35,7 @@ from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.script import OPERATOR
 
-_PATIENCE_S, _FAULTS_END_S = 120.0, 8.0
+_TIMEOUT_S, _FAULTS_END_S = 120.0, 8.0
 _RETRIES = 10
 _FAULTS = (
     "node cut from the store",
@@ -99,16 +99,20 @@ class FormatStory:
         self.world.narrate(f"in another cluster, the releases have formats: {self.world.releases}")
         self.form()
         # The releases that the cluster has acted at, and to which it can therefore go back.
-        had = [0]
+        history = [0]
         for _ in range(3):
-            now = had[-1]
-            if now == len(VERSIONS) - 1 or (now and self._rng.random() < 0.8):
-                target = self._rng.choice(had[:-1])
-                had = had[: had.index(target) + 1] if self._go_back(now, target) else had
-            elif self._upgrade(now, newer := self._rng.randrange(now + 1, len(VERSIONS))):
-                had.append(newer)
+            current = history[-1]
+            if current == len(VERSIONS) - 1 or (current and self._rng.random() < 0.8):
+                target = self._rng.choice(history[:-1])
+                history = (
+                    history[: history.index(target) + 1]
+                    if self._downgrade(current, target)
+                    else history
+                )
+            elif self._upgrade(current, newer := self._rng.randrange(current + 1, len(VERSIONS))):
+                history.append(newer)
 
-    def _upgrade(self, now: int, newer: int) -> bool:
+    def _upgrade(self, current: int, newer: int) -> bool:
         """Deploy a newer release, or take it back if it cannot read the data; True if it stays."""
         release = self.world.releases[newer]
         stored = self.world.formats()
@@ -117,16 +121,16 @@ class FormatStory:
         if not fits:
             self._coverage.note("S71")
             self.world.run_for(5.0)
-            self.deploy(now)
-        self.expect_settled(newer if fits else now, "S71")
+            self.deploy(current)
+        self.expect_settled(newer if fits else current, "S71")
         return fits
 
-    def _go_back(self, now: int, target: int) -> bool:
+    def _downgrade(self, current: int, target: int) -> bool:
         """Downgrade to `target` and convert the data back; False if that is refused or aborted."""
         world, rng, installs = self.world, self._rng, self._rng.random() < 0.5
         older, version = world.releases[target], world.versions[target]
         is_possible = all(
-            world.releases[now].converts(name, format_, older.target(name, version))
+            world.releases[current].converts(name, format_, older.target(name, version))
             for name, format_ in world.formats()
             if name in older.formats
         )
@@ -142,12 +146,12 @@ class FormatStory:
         world.run_for(0.1)  # until the members have it on their disks
         if rng.random() < 0.25 and self.record.converting_back_from is not None:
             self._abort(installs=installs)
-            self.expect_settled(now, "S72")
+            self.expect_settled(current, "S72")
             return False
         early = self.join("early", target)
-        self._strike()
+        self._inject_faults()
         self.expect(lambda: world.serves(early), "S72: the older release is never admitted")
-        self._finish_way_back(now, target)
+        self._finish_downgrade(current, target)
         self.leave(early)
         return True
 
@@ -162,13 +166,13 @@ class FormatStory:
         if self.record.converting_back_from is None:
             self.world.release_hold()
             self.world.run_for(0.1)
-        self._strike()
+        self._inject_faults()
 
-    def _finish_way_back(self, now: int, target: int) -> None:
+    def _finish_downgrade(self, current: int, target: int) -> None:
         """Install the older release, after converting any newer data that a crash has restored."""
         world = self.world
         if world.has_lost_data:
-            converter = self.join("converter", now)
+            converter = self.join("converter", current)
             self.expect(partial(self._has_formats_of, target), "S72: restored data stays too new")
             self.expect(lambda: not self.record.is_conversion_due, "S72: the conversion stalls")
             self.finish_rollout()
@@ -178,7 +182,7 @@ class FormatStory:
         world.release_hold()
         self.expect_settled(target, "S72")
 
-    def _strike(self) -> None:
+    def _inject_faults(self) -> None:
         """Let up to three faults happen, and wait until they are over."""
         world, rng = self.world, self._rng
         fault = Injection(world, rng)
@@ -189,7 +193,7 @@ class FormatStory:
             if name in _FAULTS:
                 FAULTS[name](fault)
             else:
-                fault.strike(lambda machine: fault.restart(machine, 0.1, 4.0))
+                fault.hit_random_machine(lambda machine: fault.restart(machine, 0.1, 4.0))
         world.run_for(_FAULTS_END_S)
         self.expect(lambda: bool(world.store.verified_record), "S49: the store stays unverified")
 
@@ -270,8 +274,10 @@ class FormatStory:
     def _has_formats_of(self, release: int) -> bool:
         """True if all documents that a release knows have the format that it writes."""
         known, version = self.world.releases[release], self.world.versions[release]
-        return all(known.target(name, version) in ("", one) for name, one in self.world.formats())
+        return all(
+            known.target(name, version) in ("", format_) for name, format_ in self.world.formats()
+        )
 
     def expect(self, reached: Callable[[], bool], problem: str) -> None:
         """Let time pass until a condition holds, or raise `ViolationError`."""
-        require(None if self.world.run_for(_PATIENCE_S, reached) else problem)
+        require(None if self.world.run_for(_TIMEOUT_S, reached) else problem)

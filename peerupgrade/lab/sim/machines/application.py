@@ -49,7 +49,7 @@ class SimApplication:
     network: Network
     rng: Random
     # Draws the kind of each operation. If it is None, every operation is a write.
-    varied: Random | None = None
+    operation_rng: Random | None = None
     written: int = 0
     # The number of keys that the programs use.
     keys: int = _KEYS
@@ -89,7 +89,7 @@ class SimApplication:
             expected = replace(put, expect=stored.stamp if stored is not None else 0)
             self.network.request(machine, requests.Write(origin, COLLECTION, (expected,)), answered)
 
-        draw = self.varied.random() if self.varied is not None else 1.0
+        draw = self.operation_rng.random() if self.operation_rng is not None else 1.0
         if draw < _READS:
             self._read(machine, key, answered)
         elif draw < _COMPARES:

@@ -60,7 +60,8 @@ def registered(config: HasHooks, release: Version, name: str = NAME) -> list[Hoo
 def announced(hooks: list[HookState]) -> dict[str, frozenset[Version]]:
     """Return the versions and the names of a program's hooks as its node announces them."""
     versions: dict[str, frozenset[Version]] = {
-        phase: frozenset(one.version for one in hooks if one.phase == phase) for phase in HookPhase
+        phase: frozenset(hook.version for hook in hooks if hook.phase == phase)
+        for phase in HookPhase
     }
     return versions | announced_names(hooks)
 

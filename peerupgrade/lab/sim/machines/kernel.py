@@ -29,7 +29,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.lab.invariants import OperatingNode
 from peerupgrade.lab.sim.agenda import Agenda
-from peerupgrade.lab.sim.crashpoints import deed
+from peerupgrade.lab.sim.crashpoints import action_name
 from peerupgrade.lab.sim.machines.machine import Machine, operating_node
 from peerupgrade.lab.sim.machines.observed import InputHandled, Observed
 from peerupgrade.lab.sim.redis_servers import SimLockServer, SimStore
@@ -37,7 +37,7 @@ from peerupgrade.lab.sim.redis_servers import SimLockServer, SimStore
 _REPORT_ANSWERS = 3  # explained in `Kernel.expect_report`
 # The longest outage that a trap causes after the faults have ended. It outlasts the master's lock,
 # but is so short that the cluster can still converge in time after several of them.
-_HEALED_PAUSE_S_MAX = 4.0
+_LATE_TRAP_S_MAX = 4.0
 _WAKE_S = 1e-6  # a paused machine resumes just after all other events of that moment
 _WithView = replies.Admitted | replies.Done | replies.Refused | replies.NotMember
 
@@ -184,7 +184,7 @@ class Kernel(ABC):
         if record is not None and record.acting is not None:
             # Ignore older layouts of the same cluster. The store has then lost a change, but the
             # nodes still know it, and go on using the newer servers.
-            known = _progress(record.layouts) >= _progress(self.layouts)
+            known = _layout_age(record.layouts) >= _layout_age(self.layouts)
             if known or record.generation != self.generation:
                 self.generation, self.layouts = record.generation, record.layouts
         return [
@@ -222,7 +222,7 @@ class Kernel(ABC):
         """Return why the machine's program is unhealthy; "" if it is healthy."""
         if machine.unhealthy:
             return "broken"
-        if machine.is_spoiled:
+        if machine.is_corrupt:
             return "it does not start"
         return "a bad release" if self.versions[machine.version] == self.bad_release else ""
 
@@ -231,7 +231,7 @@ class Kernel(ABC):
         if machine.node is not None:
             self.narrate(f"{machine.name} dies")
             machine.node, machine.watching, machine.program = None, False, 0
-            machine.life += 1
+            machine.pid += 1
             machine.died_s = self.agenda.now_s
 
     def restart(self, machine: Machine, version: int | None = None) -> None:
@@ -253,32 +253,32 @@ class Kernel(ABC):
         self.if_alive_after(machine, duration_s + _WAKE_S, partial(self._wake, machine))
 
     def _wake(self, machine: Machine) -> None:
-        life, backlog, machine.backlog = machine.life, machine.backlog, []
+        pid, backlog, machine.backlog = machine.pid, machine.backlog, []
         for action in backlog:
-            if machine.life == life:
+            if machine.pid == pid:
                 action()
 
-    def act_when_awake(self, machine: Machine, life: int, action: Callable[[], None]) -> None:
+    def act_when_awake(self, machine: Machine, pid: int, action: Callable[[], None]) -> None:
         """Run an action of a machine's node now or, if the node is paused, when it resumes.
 
-        `life` is the number of the node's process. If that process has ended, the action is
+        `pid` is the number of the node's process. If that process has ended, the action is
         dropped.
         """
-        if machine.life != life:
+        if machine.pid != pid:
             return
         if machine.paused(self.agenda.now_s):
-            machine.backlog.append(partial(self.act_when_awake, machine, life, action))
+            machine.backlog.append(partial(self.act_when_awake, machine, pid, action))
             return
         action()
 
     def act_later(self, machine: Machine, delay_s: float, action: Callable[[], None]) -> None:
         """Schedule an action of a machine's node; it waits out a pause, and a crash cancels it."""
-        self.agenda.after(delay_s, partial(self.act_when_awake, machine, machine.life, action))
+        self.agenda.after(delay_s, partial(self.act_when_awake, machine, machine.pid, action))
 
     def if_alive_after(self, machine: Machine, delay_s: float, action: Callable[[], None]) -> None:
         """Schedule an action that runs even if the machine's node is paused, but not if it died."""
-        life = machine.life
-        self.agenda.after(delay_s, lambda: action() if machine.life == life else None)
+        pid = machine.pid
+        self.agenda.after(delay_s, lambda: action() if machine.pid == pid else None)
 
     def clock_s(self, machine: Machine) -> float:
         """Return the time on a machine's own clock, which may drift and jump."""
@@ -320,7 +320,7 @@ class Kernel(ABC):
 
     def feed(self, machine: Machine, event: inputs.Input) -> None:
         """Pass an input to a running node, once it is awake, and carry out its effects."""
-        node, life = machine.node, machine.life
+        node, pid = machine.node, machine.pid
         if node is None:
             return
         if machine.paused(self.agenda.now_s):
@@ -331,7 +331,7 @@ class Kernel(ABC):
         if self.tracing:
             self.log(f"{machine.name} <- {event}")
         for effect in asked:
-            if machine.life != life:
+            if machine.pid != pid:
                 break  # it died in between
             self._carry_out(machine, effect)
         self.observe(self, InputHandled(machine))
@@ -366,14 +366,14 @@ class Kernel(ABC):
 
     def _spring_trap(self, when: str, machine: Machine, effect: effects.Effect) -> bool:
         """Trigger, only once, any fault "before" or "after" an action; True if that must fail."""
-        name = deed(effect) if self.traps else ""
+        name = action_name(effect) if self.traps else ""
         trap = self.traps.pop(f"{when} {name}", None) if name else None
         if trap is None:
             return False
         self.sprung[f"{when} {name}"] += 1
         duration_s = trap.duration_s
         if self.faults_ended:
-            duration_s = min(duration_s, _HEALED_PAUSE_S_MAX)
+            duration_s = min(duration_s, _LATE_TRAP_S_MAX)
         self.narrate(f"fault: {trap.action} {when} {name}, on {machine.name}")
         if trap.action == "crash":
             self.kill(machine)
@@ -429,7 +429,7 @@ def _is_answer(event: inputs.Input) -> bool:
     return is_verified and event.requester is effects.Requester.MEMBERSHIP
 
 
-def _progress(layouts: Sequence[Layout]) -> tuple[int, bool]:
+def _layout_age(layouts: Sequence[Layout]) -> tuple[int, bool]:
     """Order assignments of shared data by their age: a finished move comes after its beginning."""
     return layouts[0].number, len(layouts) == 1
 

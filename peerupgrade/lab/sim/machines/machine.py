@@ -105,11 +105,11 @@ class Machine:
 
     Attributes:
         version: The index of the installed release in the simulation's list of releases.
-        has_program: Whether the node is embedded in a program. Otherwise it is an agent, which
+        is_embedded: Whether the node is embedded in a program. Otherwise it is an agent, which
             neither writes nor converts shared data.
         place: The address, which tells two machines with the same name apart.
         level: The newest version of peerupgrade's own protocol that the machine speaks.
-        life: The sequence number of the node's process. Events for an earlier process are dropped.
+        pid: The sequence number of the node's process. Events for an earlier process are dropped.
         drift, drift_since_s, clock_was_s: The pace of the clock, since when it has had that pace,
             and what it showed then.
         callback_fails, hook_fails, step_fails: How many more times each of these fails: the
@@ -122,12 +122,14 @@ class Machine:
         unhealthy: Whether the program's probes fail, whatever is installed.
         installs: Whether the node installs releases in a rollout; otherwise an operator does.
         observes: Whether the node is an observer.
-        install_ends: How the next installation goes wrong. None means that it works, and 0 that it
-            leaves an unreadable version. Any other number is how many releases the installed one is
-            away from the requested one.
-        spoiled: The index of the release that a broken installation has left unreadable, or None.
+        install_offset: How the next installation goes wrong. None means that it works, and 0 that
+            it leaves an unreadable version. Any other number is the distance, in releases, between
+            the installed release and the requested one.
+        corrupt_release: The index of the release that a broken installation has left unreadable, or
+            None.
         program: The number of the program's process that the agent runs, or 0 if there is none.
-        placing: The copy of the cluster's state that tells the node which servers hold shared data.
+        layout_record: The copy of the cluster record that tells the node which servers hold shared
+            data.
         receipts: The receipts that the node shows to each anonymous server with its next request.
         witnessed: The receipts of the store's latest replies to the node, for the checker.
         saved_until_s: When the last write to disk ends; writes keep their order.
@@ -142,14 +144,14 @@ class Machine:
 
     name: str
     version: int
-    has_program: bool = True
+    is_embedded: bool = True
     place: str = ""
     level: int = HIGHEST_LEVEL
     link: Link = field(default_factory=Link)
     disk: PersistedState = field(default_factory=PersistedState)
     disk_lost: bool = False
     node: NodeCore | None = None
-    life: int = 0
+    pid: int = 0
     paused_until_s: float = 0.0
     died_s: float = 0.0
     watching: bool = False
@@ -167,14 +169,14 @@ class Machine:
     unhealthy: bool = False
     installs: bool = True
     observes: bool = False
-    install_ends: int | None = None
-    spoiled: int | None = None
+    install_offset: int | None = None
+    corrupt_release: int | None = None
     program: int = 0
     starts: int = 0
     codec_fails: bool = False
     disk_full: bool = False
     removed_copies: frozenset[str] = frozenset()
-    placing: ClusterRecord | None = None
+    layout_record: ClusterRecord | None = None
     receipts: dict[Place | None, Receipts] = field(default_factory=dict)
     witnessed: tuple[Receipt, ...] = ()
     saved_until_s: float = 0.0
@@ -196,9 +198,9 @@ class Machine:
         return lowest, self.level
 
     @property
-    def is_spoiled(self) -> bool:
+    def is_corrupt(self) -> bool:
         """True while a broken installation has left a release that cannot start or be read."""
-        return self.spoiled == self.version
+        return self.corrupt_release == self.version
 
     def paused(self, now_s: float) -> bool:
         """True while the process is paused (SIGSTOP)."""

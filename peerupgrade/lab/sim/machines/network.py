@@ -26,28 +26,28 @@ _T = TypeVar("_T")
 
 LOCK_TIMEOUT_S = 0.25
 _RECONNECT_S = 0.2
-CALM_DELAY_S = (0.0005, 0.003)
+NORMAL_DELAY_S = (0.0005, 0.003)
 
 
 @dataclass(slots=True)
 class Network:
     """The simulated network.
 
-    The machines in `parted` exchange no gossip with the others.
+    The machines in `partitioned` exchange no gossip with the others.
     """
 
     world: Kernel
     rng: Random
     loss: float = 0.0
     duplication: float = 0.0
-    delay_s: tuple[float, float] = CALM_DELAY_S
-    parted: frozenset[str] = frozenset()
+    delay_s: tuple[float, float] = NORMAL_DELAY_S
+    partitioned: frozenset[str] = frozenset()
 
-    def calm(self) -> None:
+    def heal(self) -> None:
         """End all network-wide faults: loss, duplication, delay and the split of the gossip."""
         self.loss = self.duplication = 0.0
-        self.parted = frozenset()
-        self.delay_s = CALM_DELAY_S
+        self.partitioned = frozenset()
+        self.delay_s = NORMAL_DELAY_S
 
     def delay(self, machine: Machine) -> float:
         """Return a random delay in seconds for one message to or from a machine."""
@@ -77,9 +77,9 @@ class Network:
         """Send a request to the store or its partitions, and call `answered` with one reply."""
         # A request may need several rounds of questions to different servers. `dialogue` yields
         # each round, and is sent its replies.
-        exchange = dialogue(request, machine.placing)
+        exchange = dialogue(request, machine.layout_record)
 
-        def go_on(replies: list[Reply] | None) -> None:
+        def next_round(replies: list[Reply] | None) -> None:
             try:
                 questions = exchange.send(replies) if replies is not None else next(exchange)
             except StopIteration as end:
@@ -90,14 +90,14 @@ class Network:
             def take(number: int, reply: Reply) -> None:
                 received[number] = reply
                 if len(received) == len(questions):
-                    go_on([received[number] for number in range(len(questions))])
+                    next_round([received[number] for number in range(len(questions))])
 
             for number, question in enumerate(questions):
                 place = question.place
                 store = self._store_of(machine) if place is None else self.world.server_of(place)
                 self._ask(machine, store, question, partial(take, number))
 
-        go_on(None)
+        next_round(None)
 
     def _ask(
         self,
@@ -108,7 +108,7 @@ class Network:
     ) -> None:
         """Send a request to one server, and call `answered` with the answer or a time-out."""
         link, request = machine.link, question.request
-        answer, process, life = _once(machine, answered), store.process, machine.life
+        answer, process, pid = _once(machine, answered), store.process, machine.pid
         receipts = machine.receipts.setdefault(question.place, Receipts())
         shown, witnessed = receipts.kept, machine.witnessed
 
@@ -125,14 +125,14 @@ class Network:
                 self.world.agenda.after(self.delay(machine), partial(heard, reply, receipt))
 
         def heard(reply: Reply, receipt: Receipt | None) -> None:
-            if receipt is not None and machine.life == life:
+            if receipt is not None and machine.pid == pid:
                 receipts.receive(receipt, shown)
                 if question.place is None:
                     unshown = [known for known in machine.witnessed if known not in witnessed]
                     machine.witnessed = (*unshown, receipt)
             if store not in self.world.partitions:
                 self.world.act_when_awake(
-                    machine, life, partial(self._learn, machine, _record_in(reply))
+                    machine, pid, partial(self._learn, machine, _record_in(reply))
                 )
             answer(reply)
 
@@ -188,16 +188,16 @@ class Network:
     def _learn(self, machine: Machine, record: ClusterRecord | None) -> None:
         """Let a machine learn the layout from the record in a reply, as a real node does."""
         if record is not None:
-            machine.placing = latest_placing(machine.placing, record)
+            machine.layout_record = latest_placing(machine.layout_record, record)
 
     # --- between nodes ----------------------------------------------------------------------------
 
     def send_packet(self, machine: Machine, effect: SendPacket) -> None:
         """Deliver a node's gossip packet after a delay, unless a fault drops or duplicates it."""
         place = effect.to
-        parted = (machine.place in self.parted) != (place in self.parted)
+        partitioned = (machine.place in self.partitioned) != (place in self.partitioned)
         blocked = place in self.world.config.gossip_blocked and not self.world.faults_ended
-        if machine.link.mute or parted or blocked or self._lost():
+        if machine.link.mute or partitioned or blocked or self._lost():
             return
 
         def arrive() -> None:
@@ -278,10 +278,10 @@ class Network:
 
     def subscribe(self, machine: Machine, *, members: bool) -> None:
         """Subscribe a machine to the record's or the `members`' changes, with retries."""
-        life, link = machine.life, machine.link
+        pid, link = machine.pid, machine.link
 
         def connected() -> None:
-            if machine.life != life or (members and not machine.watching):
+            if machine.pid != pid or (members and not machine.watching):
                 return
             if not self._store_of(machine).up or link.cut or link.bus_cut:
                 self.world.agenda.after(_RECONNECT_S, connected)
@@ -314,11 +314,11 @@ def _record_in(reply: Reply) -> ClusterRecord | None:
 
 def _once(machine: Machine, answered: Callable[[_T], None]) -> Callable[[_T], None]:
     """Wrap `answered`, so that it is called at most once, and not after the node has restarted."""
-    life, done = machine.life, False
+    pid, done = machine.pid, False
 
     def answer(reply: _T) -> None:
         nonlocal done
-        if machine.life == life and not done:
+        if machine.pid == pid and not done:
             done = True
             answered(reply)
 

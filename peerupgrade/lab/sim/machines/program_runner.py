@@ -23,7 +23,7 @@ class ProgramRunner:
 
     def update(self, machine: Machine, *, runs: bool) -> None:
         """Start an agent's simulated program if `runs` is True, and otherwise stop it."""
-        if self.world.config.supervision is None or machine.has_program:
+        if self.world.config.supervision is None or machine.is_embedded:
             return
         if runs and not machine.program:
             self._start(machine)

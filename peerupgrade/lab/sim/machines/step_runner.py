@@ -71,8 +71,8 @@ class StepRunner:
             outcome = StepOutcome.FAILED
         else:
             self._do(machine, order)
-            spoiled = machine.is_spoiled and order.progress.step in _READS_VERSION
-            outcome = StepOutcome.FAILED if spoiled else StepOutcome.DONE
+            corrupt_release = machine.is_corrupt and order.progress.step in _READS_VERSION
+            outcome = StepOutcome.FAILED if corrupt_release else StepOutcome.DONE
         # The restart step of an embedded node has ended its process, so nobody awaits the result.
         if machine.node is not None:
             self.world.feed_result(machine, effect, TurnStepEnded(order, outcome))
@@ -94,27 +94,27 @@ class StepRunner:
         world.observe(world, StepRan(machine, order))
         if work.step is TurnStep.INSTALL:
             self._install(machine, work)
-            if not machine.has_program and not machine.is_spoiled and not _takes_over(machine):
+            if not machine.is_embedded and not machine.is_corrupt and not _takes_over(machine):
                 world.reload(machine)
-        elif work.step is TurnStep.RESTART and _takes_over(machine) and not machine.is_spoiled:
+        elif work.step is TurnStep.RESTART and _takes_over(machine) and not machine.is_corrupt:
             world.reload(machine)
-        elif work.step is TurnStep.RESTART and machine.has_program:
+        elif work.step is TurnStep.RESTART and machine.is_embedded:
             world.kill(machine)
             world.agenda.after(_RESTART_S, partial(world.revive, machine))
 
     def _install(self, machine: Machine, work: TurnProgress) -> None:
-        """Install a release, or go wrong as `Machine.install_ends` says."""
+        """Install a release, or go wrong as `Machine.install_offset` says."""
         newest = len(self.world.versions) - 1
         version = self.world.versions.index(work.version)
-        ends, machine.spoiled = machine.install_ends, None
+        offset, machine.corrupt_release = machine.install_offset, None
         if work.is_restoring or work.is_undoing:
             machine.version = version
             return
-        machine.install_ends = None
-        if ends == 0 and not machine.has_program:
-            machine.spoiled = machine.version
-        elif ends:
-            machine.version = min(newest, max(0, version + ends))
+        machine.install_offset = None
+        if offset == 0 and not machine.is_embedded:
+            machine.corrupt_release = machine.version
+        elif offset:
+            machine.version = min(newest, max(0, version + offset))
         else:
             machine.version = max(machine.version, version)
 
@@ -122,7 +122,7 @@ class StepRunner:
         """Answer a node that asks after an interruption whether its step was done."""
         if order.progress.step is TurnStep.VERIFY:
             return StepOutcome.NOT_DONE
-        if machine.is_spoiled and order.progress.step in _READS_VERSION:
+        if machine.is_corrupt and order.progress.step in _READS_VERSION:
             return StepOutcome.FAILED
         if order.progress.step is not TurnStep.INSTALL and self.rng.random() < self.unknown:
             return StepOutcome.UNKNOWN

@@ -28,7 +28,7 @@ from peerupgrade.lab.sim.peers.service import STARTUP_S, Service
 _NODES, _EPISODES, _FAULTS = 4, 3, 6
 # The time within which an announcement must reach the peers, the time within which they must notice
 # a death (15 seconds without a check-in, and a margin), and the time allowed for a recovery.
-_NEWS_S, _DOWN_S, _HEAL_S = 0.1, 17.0, 40.0
+_PROPAGATION_S, _DOWN_S, _HEAL_S = 0.1, 17.0, 40.0
 _STORM = (
     *("node paused", "node cut from the store", "node's answers cut off", "clock drifts"),
     *("node's requests cut off", "node cut from lock servers", "gossip partitioned"),
@@ -62,12 +62,12 @@ class PeerStory:
         world, rng = self.world, self._rng
         world.with_job = rng.sample(self._machines, rng.choice((1, 2, _NODES)))
         for machine in self._machines:
-            machine.has_program, machine.installs, machine.observes = True, True, False
+            machine.is_embedded, machine.installs, machine.observes = True, True, False
             world.start(machine)
         episodes: list[Callable[[Machine], None]] = [self._deploy, self._death, self._outage]
         episodes += [self._no_gossip, self._partition, self._freeze, self._maintenance]
         episodes += [self._failures, self._new_store if world.config.bake_s else self._rollout]
-        self._heal()
+        self._await_recovery()
         if world.jobs.starts > 1:
             raise ViolationError("S61: a new cluster begins the job, and gives it up at once")
         for episode in (*rng.choices(episodes, k=_EPISODES), self._storm):
@@ -75,7 +75,7 @@ class PeerStory:
             self._bystanders = [other for other in self._machines if other is not victim]
             world.narrate(f"episode: {episode.__name__.strip('_')} of {victim.name}")
             episode(victim)
-            self._heal()
+            self._await_recovery()
 
     # --- episodes ---------------------------------------------------------------------------------
 
@@ -86,9 +86,9 @@ class PeerStory:
         self.world.feed(victim, inputs.Stop(leave=self._rng.choice((False, True))))
         self._expect(victim, 1.0, is_offered=False)
         self.world.restart(victim)
-        self._expect(victim, STARTUP_S - _NEWS_S, is_offered=False)
-        self._run(_NEWS_S)
-        self._expect(victim, _NEWS_S, is_offered=True)
+        self._expect(victim, STARTUP_S - _PROPAGATION_S, is_offered=False)
+        self._run(_PROPAGATION_S)
+        self._expect(victim, _PROPAGATION_S, is_offered=True)
 
     def _death(self, victim: Machine) -> None:
         """Kill a node. It must not be offered again, whatever happens to the others (R71)."""
@@ -107,7 +107,7 @@ class PeerStory:
             # Drop the list, to test a program that first asks for its peers at this moment.
             newcomer.node.peer_list = None
             self.world.feed(newcomer, inputs.WatchPeers())
-        self._run(_NEWS_S)
+        self._run(_PROPAGATION_S)
         self.world.store.up = False
         self._expect(victim, self._rng.uniform(1.0, 20.0), is_offered=False)
         self._restart_store()
@@ -205,7 +205,7 @@ class PeerStory:
             self._run(rng.uniform(0.5, 5.0))
             world.command(commands.AbortRollout("operator", "errors", rollback=True))
 
-        self._until_none(
+        self._run_until_no_problem(
             lambda: "S61: the job keeps a rollout from ending" if world.rollout else ""
         )
 
@@ -230,14 +230,14 @@ class PeerStory:
 
     def _announce(self, victim: Machine, *, is_open: bool) -> None:
         self.world.listen(victim, is_open=is_open)
-        self._expect(victim, _NEWS_S, is_offered=is_open)
+        self._expect(victim, _PROPAGATION_S, is_offered=is_open)
 
     # --- checks -----------------------------------------------------------------------------------
 
     def _run(self, duration_s: float, check: Callable[[], None] = lambda: None) -> None:
         """Let time pass, and check all along that the bystanders offer each other."""
-        for _ in range(round(duration_s / _NEWS_S)):
-            self.world.run_for(_NEWS_S)
+        for _ in range(round(duration_s / _PROPAGATION_S)):
+            self.world.run_for(_PROPAGATION_S)
             check()
             for bystander in self._bystanders:
                 self._require(bystander, is_offered=True)
@@ -252,23 +252,23 @@ class PeerStory:
                 at_s = self.world.agenda.now_s
                 raise ViolationError(f"S59: {watcher.name} {does} {machine.name} at {at_s:.1f} s")
 
-    def _heal(self) -> None:
+    def _await_recovery(self) -> None:
         """Wait until all lists of peers are right, and the master runs the job."""
         for invariant in ("S59", "S60", "S61"):
             self._coverage.note(invariant)
-        self._until_none(self._untruth)
+        self._run_until_no_problem(self._discrepancy)
         self._run(2.0)  # a node that was silent until just now may still be taken for down
-        self._until_none(self._untruth)
+        self._run_until_no_problem(self._discrepancy)
 
-    def _until_none(self, problem: Callable[[], str]) -> None:
+    def _run_until_no_problem(self, problem: Callable[[], str]) -> None:
         """Run until `problem` returns "", or raise its text as a violation after `_HEAL_S`."""
         end_s = self.world.agenda.now_s + _HEAL_S
         while found := problem():
             if self.world.agenda.now_s > end_s:
                 raise ViolationError(found)
-            self._run(_NEWS_S)
+            self._run(_PROPAGATION_S)
 
-    def _untruth(self) -> str:
+    def _discrepancy(self) -> str:
         """Return what is still wrong with a list of peers or with the job; "" if nothing is."""
         nodes = [machine.node for machine in self.world.listening if machine.node is not None]
         truth = {
@@ -281,8 +281,12 @@ class PeerStory:
             if len(truth) < _NODES or listed != others:
                 return f"S59: {watcher.name} keeps offering {listed}"
         # A job lock (R90) is only a stopgap here. In the end, a node with the job must be master.
-        is_on_master = any(one.node and one.node.master.epoch for one in self.world.jobs.running)
-        has_lock = any(one.node and one.node.jobs.holding.locks for one in self.world.jobs.running)
+        is_on_master = any(
+            machine.node and machine.node.master.epoch for machine in self.world.jobs.running
+        )
+        has_lock = any(
+            machine.node and machine.node.jobs.holding.locks for machine in self.world.jobs.running
+        )
         return "" if is_on_master and not has_lock else "S61: the master does not run the job"
 
 

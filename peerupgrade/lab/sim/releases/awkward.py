@@ -31,11 +31,11 @@ from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents
 
 _VERSIONS = ("1.0", "2.0", "2.1")
 # The habits of upgrade steps, which can be combined freely.
-_OF_STEPS = (Habit.CLEARS_FOLDER, Habit.BUILDS, Habit.LINKS)
+_STEP_HABITS = (Habit.CLEARS_FOLDER, Habit.BUILDS, Habit.LINKS)
 # The flaws that show during a node's own turn, and those that show later or on other nodes.
-_IN_TURN = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY)
-_LATER = (Flaw.HANGS_LATER, Flaw.BREAKS_OLD, Flaw.BREAKS_SHARED)
-_LOOK_S = 4.0
+_IN_TURN_FLAWS = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY)
+_LATER_FLAWS = (Flaw.HANGS_LATER, Flaw.BREAKS_OLD, Flaw.BREAKS_SHARED)
+_POLL_S = 4.0
 # A service must last for this long, because a host that serves only until its turn proves nothing.
 _STEADY_S = 40.0
 # This is less than `BUILD_S`, because a host that has the release must not wait for a build.
@@ -76,7 +76,7 @@ class Awkward(Script):
         self, rng: Random, coverage: Coverage, *, tracing: bool = False, plot: Plot | None = None
     ) -> None:
         self._plot, self._coverage = plot or rng.choice((*Plot, *_OFTEN)), coverage
-        habits = {habit for habit in _OF_STEPS if rng.random() < 0.4}
+        habits = {habit for habit in _STEP_HABITS if rng.random() < 0.4}
         # Draw at most one of these. With both, the old release would be neither on the disk nor at
         # the source, and no order of steps could bring it back.
         habits.update(rng.choice(((), (Habit.NEWEST_ONLY,), (Habit.EMPTIED_CACHE,))))
@@ -110,9 +110,11 @@ class Awkward(Script):
         self._form()
         self._coverage.note("S68")
         plots: dict[Plot, Callable[[], None]] = {
-            Plot.BAD_RELEASE: partial(self._go_wrong, self._rng.choice(_IN_TURN + _LATER)),
-            Plot.MIGRATION: partial(self._go_wrong, Flaw.NONE),
-            Plot.SECOND_THOUGHTS: self._think_again,
+            Plot.BAD_RELEASE: partial(
+                self._roll_out_bad_release, self._rng.choice(_IN_TURN_FLAWS + _LATER_FLAWS)
+            ),
+            Plot.MIGRATION: partial(self._roll_out_bad_release, Flaw.NONE),
+            Plot.SECOND_THOUGHTS: self._roll_back_good_release,
             Plot.STORE_DIES: self._lose_store,
             Plot.SLOW_INSTALL: self._install_slowly,
             Plot.HOTFIX: self._fix_late,
@@ -124,11 +126,11 @@ class Awkward(Script):
 
     # --- the plots --------------------------------------------------------------------------------
 
-    def _go_wrong(self, flaw: Flaw) -> None:
+    def _roll_out_bad_release(self, flaw: Flaw) -> None:
         """Roll out a release that must be taken back, perhaps with a further fault meanwhile."""
         world = self.world
         self._roll_out(NEW, flaw, bake_ms=600_000, on_unhealthy=self._policy)
-        self._run_until(lambda: self._rolls_back() or self._has_stopped(), _SOON_S)
+        self._run_until(lambda: self._rolls_back() or self._has_ended_or_paused(), _SOON_S)
         self._wait(self._rng.uniform(0.0, 3.0))
         match self._rng.choice(("death", "reboot", "store", "", "", "")):
             case "death":
@@ -139,9 +141,9 @@ class Awkward(Script):
                 self._restart_store()
             case _:
                 pass
-        self._judge(is_attended=self._policy is not OnUnhealthy.ALL)
+        self._check_service(is_attended=self._policy is not OnUnhealthy.ALL)
 
-    def _think_again(self) -> None:
+    def _roll_back_good_release(self) -> None:
         """Roll a working release back, which must end with the old release on every host."""
         self._roll_out(NEW, Flaw.NONE, bake_ms=600_000)
         self._wait(self._rng.uniform(0.0, 15.0))
@@ -152,10 +154,12 @@ class Awkward(Script):
     def _lose_store(self) -> None:
         """Let the store and all hosts die, except the host in its turn, which may reboot (R83)."""
         world, rng = self.world, self._rng
-        flaw = rng.choice((Flaw.NONE, Flaw.NONE, rng.choice(_IN_TURN)))
+        flaw = rng.choice((Flaw.NONE, Flaw.NONE, rng.choice(_IN_TURN_FLAWS)))
         world.habits -= {Habit.BUILDS}  # to keep the story short
         self._roll_out(NEW, flaw, on_unhealthy=OnUnhealthy.ALL)
-        survivor = next(one for one in self._machines if one.disk.turn_progress is not None)
+        survivor = next(
+            machine for machine in self._machines if machine.disk.turn_progress is not None
+        )
         self._wait(rng.uniform(0.0, 2.5))
         world.store.up = False
         for machine in self._machines:
@@ -165,7 +169,7 @@ class Awkward(Script):
             self._crash(survivor)
         if rng.random() < 0.3:  # it stays unverified, since the other members are dead
             self._restart_store()
-        self._judge(is_attended=False)
+        self._check_service(is_attended=False)
         self._restart_store()
         for machine in self._machines:
             world.revive(machine)
@@ -184,9 +188,9 @@ class Awkward(Script):
         self._roll_out(NEW, Flaw.STARTS_SLOWLY)
         self._expect(partial(self._has_ended_with, NEW), "the first rollout does not end")
         self._roll_out(FIXED, Flaw.NONE)
-        self._run_until(self._has_stopped)
+        self._run_until(self._has_ended_or_paused)
         problem = "a good release is held up, although its install step has only been slow"
-        self._expect(partial(self._has_ended_with, FIXED), problem, "S68", _LOOK_S)
+        self._expect(partial(self._has_ended_with, FIXED), problem, "S68", _POLL_S)
 
     def _fix_late(self) -> None:
         """Check that a hotfix reaches every host after the old release has failed for an hour."""
@@ -197,13 +201,13 @@ class Awkward(Script):
         self._wait(15.0)
         world.published = FIXED
         self._order(StartRollout(world.versions[FIXED], OPERATOR))
-        self._attend(partial(self._all_serve, FIXED), _SOON_S + BUILD_S)
-        self._expect(partial(self._all_serve, FIXED), "the hotfix misses a host", "S68", _LOOK_S)
+        self._follow_advice_until(partial(self._all_serve, FIXED), _SOON_S + BUILD_S)
+        self._expect(partial(self._all_serve, FIXED), "the hotfix misses a host", "S68", _POLL_S)
 
     def _deploy_new(self) -> None:
         self.world.published = NEW
         self._deploy(NEW)
-        self._judge(is_attended=False)
+        self._check_service(is_attended=False)
 
     def _deploy_old(self) -> None:
         world = self.world
@@ -211,7 +215,7 @@ class Awkward(Script):
         self._expect(lambda: self._record.completion is not None, "the upgrade does not end")
         world.programs.broken_s[NEW] = world.agenda.now_s
         self._deploy(OLD)
-        self._judge(is_attended=True)
+        self._check_service(is_attended=True)
 
     def _join_late(self) -> None:
         """Check that a host from an old image gets the last good release, not a canary's (R84)."""
@@ -220,7 +224,7 @@ class Awkward(Script):
         self._expect(lambda: self._record.completion is not None, "the upgrade does not end")
         if Habit.NEWEST_ONLY not in world.habits and rng.random() < 0.7:
             self._roll_out(FIXED, Flaw.NONE, canary=1)
-            self._expect(self._has_stopped, "the rollout does not pause after its canary")
+            self._expect(self._has_ended_or_paused, "the rollout does not pause after its canary")
             if rng.random() < 0.5:
                 self._order(AbortRollout(OPERATOR))
         late = self._add(LATE, OLD)
@@ -254,18 +258,20 @@ class Awkward(Script):
             self.world.install_by_hand(machine, _VERSIONS[release])
             self._wait(1.0)
 
-    def _attend(self, reached: Callable[[], bool], limit_s: float, *, acts: bool = True) -> bool:
+    def _follow_advice_until(
+        self, reached: Callable[[], bool], limit_s: float, *, acts: bool = True
+    ) -> bool:
         """Run until `reached()`, and return False if that takes longer than `limit_s`.
 
         With `acts`, an operator follows the first advice every few seconds.
         """
         world, operator = self.world, self._operator
         end_s = world.agenda.now_s + limit_s
-        while not self._run_until(reached, _LOOK_S):
+        while not self._run_until(reached, _POLL_S):
             if world.agenda.now_s >= end_s:
                 return False
             advised = operator.advice(operator.why()) if acts else []
-            ways = ((advice, operator.first_way(advice)) for advice in advised)
+            ways = ((advice, operator.first_remedy(advice)) for advice in advised)
             for advice, way in ways:
                 if way is not None and way.act != Act.WAIT:
                     operator.follow(advice.source, way)
@@ -284,7 +290,7 @@ class Awkward(Script):
         builds = Habit.BUILDS in habits and bool(habits & {Habit.EMPTIED_CACHE, Habit.MIGRATES})
         return (_SOON_S + BUILD_S * builds) * (len(self._machines) if builds else 1)
 
-    def _judge(self, *, is_attended: bool) -> None:
+    def _check_service(self, *, is_attended: bool) -> None:
         """Check that a host serves steadily in the end, if any available release works (S68)."""
         world = self.world
         living = [machine for machine in self._machines if machine.node is not None]
@@ -296,7 +302,7 @@ class Awkward(Script):
                 down_s = world.agenda.now_s
             return world.agenda.now_s >= down_s + _STEADY_S
 
-        if self._attend(is_served, self._limit_s + _STEADY_S, acts=is_attended):
+        if self._follow_advice_until(is_served, self._limit_s + _STEADY_S, acts=is_attended):
             return
         for machine in living:
             for release in (OLD, NEW):

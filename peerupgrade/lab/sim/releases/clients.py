@@ -24,18 +24,18 @@ class Clients:
 
     Attributes:
         notice_s: How long a failure may go unnoticed, because no probe or check has met it yet.
-        is_green: Whether `upgrade start --wait` would have exited with 0 by now.
+        has_wait_succeeded: Whether `upgrade start --wait` would have exited with 0 by now.
     """
 
     coverage: Coverage
     budget: int
     notice_s: float
-    is_green: bool = False
+    has_wait_succeeded: bool = False
 
-    def observe(self, world: Kernel, what: Observed) -> None:
+    def observe(self, world: Kernel, event: Observed) -> None:
         """Check the invariants after an event of the simulation."""
         assert isinstance(world, Hosts)
-        match what:
+        match event:
             case StepBegins(machine, order) if order.progress.step is TurnStep.DRAIN:
                 self._check_drain(world, machine, order.progress.version == world.versions[OLD])
             case StoreServed(store, _, _, before) if before and (record := store.state.record):
@@ -91,13 +91,19 @@ class Clients:
         """Check the programs at the moment when `upgrade start --wait` would exit with 0 (S50)."""
         record = world.store.state.record
         ended = record.rollout_end if record is not None and record.rollout is None else None
-        if self.is_green or record is None or ended is None or ended.aborted or ended.rollback:
+        if (
+            self.has_wait_succeeded
+            or record is None
+            or ended is None
+            or ended.aborted
+            or ended.rollback
+        ):
             return
         seen = world.snapshot()
         # `--wait` asks the same function, whose answer the loop below compares with the programs.
         if is_switch_pending(seen, seen.now_ms):
             return
-        self.is_green = True
+        self.has_wait_succeeded = True
         self.coverage.note("S50")
         for name, machine in world.machines.items():
             if name in ended.skipped or machine.node is None:

@@ -87,7 +87,9 @@ class Fleet(Script):
                 self._remove(machine, _DEFAULT_STOP)
         elif fate is LastNode.IS_EPHEMERAL:
             container = self._add(CONTAINER, self._machines[0].version)
-            self._reinstall([one for one in self._machines if one is not container], release)
+            self._reinstall(
+                [machine for machine in self._machines if machine is not container], release
+            )
             self._remove(container, _DEFAULT_STOP)
         else:
             self._upgrade_without(rng.choice(self._machines), fate, release)

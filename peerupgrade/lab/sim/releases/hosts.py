@@ -73,7 +73,7 @@ class Hosts(World):
 
     def why_unhealthy(self, machine: Machine) -> str:
         """Return the error of a health probe; "" if it succeeds."""
-        return "" if machine.has_program or self.programs.answers_probes(machine) else "no answer"
+        return "" if machine.is_embedded or self.programs.answers_probes(machine) else "no answer"
 
     def end_faults(self) -> None:
         """Also end the outage that makes requests fail. A lost source stays lost until `repair`."""
@@ -82,11 +82,11 @@ class Hosts(World):
 
     def works(self, machine: Machine) -> bool:
         """True if a machine's program gives right answers. An embedded node is its own program."""
-        return World.works(self, machine) if machine.has_program else self.programs.works(machine)
+        return World.works(self, machine) if machine.is_embedded else self.programs.works(machine)
 
     def serves(self, machine: Machine) -> bool:
         """True if a machine's program works, and the load balancer sends it requests."""
-        return World.serves(self, machine) if machine.has_program else self.programs.serves(machine)
+        return World.serves(self, machine) if machine.is_embedded else self.programs.serves(machine)
 
     def may_serve(self, machine: Machine) -> bool:
         """True if a machine serves, or seems to because no probe notices its flaw."""

@@ -25,23 +25,23 @@ class Ledger:
     Attributes:
         named: The release that the operator's latest command has named.
         done: The latest release whose rollout has succeeded, and that was not rejected afterwards.
-        given_up: The releases that were aborted or rolled back, and were not named since.
+        rejected: The releases that were aborted or rolled back, and were not named since.
         may_spread: Whether failing requests need not stop the present rollout.
     """
 
     named: int = OLD
     done: int = OLD
-    given_up: set[int] = field(default_factory=set)
+    rejected: set[int] = field(default_factory=set)
     budget: int = 1
     may_spread: bool = False
     _installed: dict[str, int] = field(default_factory=dict)  # by the present rollout
     _going_back: set[Machine] = field(default_factory=set)
-    _rejected: set[tuple[str, int]] = field(default_factory=set)
+    _failed_verify: set[tuple[str, int]] = field(default_factory=set)
 
     def name(self, release: int, budget: int) -> None:
         """Note a command that begins to install a release."""
         self.named, self.budget = release, budget
-        self.given_up.discard(release)
+        self.rejected.discard(release)
         self._installed.clear()
         self._going_back.clear()
 
@@ -57,12 +57,12 @@ class Ledger:
         """
         return machine.version < self.last_good(world) and machine.name not in self._installed
 
-    def observe(self, world: Kernel, what: Observed) -> None:
+    def observe(self, world: Kernel, event: Observed) -> None:
         """Check the invariants when a step begins."""
-        if not isinstance(what, StepBegins):
+        if not isinstance(event, StepBegins):
             return
         assert isinstance(world, Hosts)
-        machine, progress = what.machine, what.order.progress
+        machine, progress = event.machine, event.order.progress
         release, has = world.versions.index(progress.version), (machine.name, machine.version)
         running = world.programs.process_on(machine)
         # An abort leaves a node with the release that serves, so that must be on its disk (R43).
@@ -73,27 +73,29 @@ class Ledger:
             progress.step is TurnStep.VERIFY
             and world.programs.flaw_on(machine) is Flaw.FAILS_VERIFY
         ):
-            self._rejected.add(has)
+            self._failed_verify.add(has)
         self._going_back.discard(machine)
         is_down = progress.step in (TurnStep.DRAIN, TurnStep.INSTALL, TurnStep.RESTART)
         if is_down and release == self.last_good(world):
             self._check_budget(world, machine, release)
 
-    def check_rejected(self, world: Hosts) -> None:
+    def check_failed_verify(self, world: Hosts) -> None:
         """Check that `why` names each node that has a release which failed its verify step."""
         seen = world.snapshot()
         named = {
-            one.subject for one in find_blockers(seen, seen.now_ms) if "verify" in one.evidence
+            blocker.subject
+            for blocker in find_blockers(seen, seen.now_ms)
+            if "verify" in blocker.evidence
         }
         for name, machine in world.machines.items():
-            if (name, machine.version) in self._rejected and name not in named:
+            if (name, machine.version) in self._failed_verify and name not in named:
                 require(f"S57: {name} has failed its verify step, and nothing says so")
 
     def _check_install(
         self, world: Hosts, machine: Machine, release: int, *, is_undoing: bool
     ) -> None:
         installs = f"{machine.name} installs {world.versions[release]}"
-        if release in self.given_up:
+        if release in self.rejected:
             require(f"S53: {installs}, which was given up")
         # A skipped node replaces a partial install by its previous release, even an outdated one
         # (R66).

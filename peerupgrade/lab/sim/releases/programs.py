@@ -42,8 +42,8 @@ class Flaw(StrEnum):
     @property
     def is_harmless(self) -> bool:
         """True if the release works once it is completely installed and has started."""
-        of_installer = (Flaw.PARTLY_INSTALLED, Flaw.INSTALL_FAILS, Flaw.RESTARTS_AGENT)
-        return self in (Flaw.NONE, Flaw.STARTS_SLOWLY, *of_installer)
+        installer_flaws = (Flaw.PARTLY_INSTALLED, Flaw.INSTALL_FAILS, Flaw.RESTARTS_AGENT)
+        return self in (Flaw.NONE, Flaw.STARTS_SLOWLY, *installer_flaws)
 
     @property
     def is_hidden(self) -> bool:
@@ -68,7 +68,7 @@ class Process:
     release: int
     flaw: Flaw
     started_s: float
-    life: int
+    pid: int
     crashed_s: float = inf
     has_exited: bool = False
     report: ProcessReport = NOTHING_SEEN
@@ -104,7 +104,7 @@ class Programs(ProgramRunner):
     def process_on(self, machine: Machine) -> Process | None:
         """Return the machine's program; None if it was stopped, or has died with the machine."""
         process = self._processes.get(machine.name)
-        return process if process is not None and process.life == machine.life else None
+        return process if process is not None and process.pid == machine.pid else None
 
     def update(self, machine: Machine, *, runs: bool) -> None:
         """Start the program when its node operates, and stop it when the node leaves service."""
@@ -119,7 +119,7 @@ class Programs(ProgramRunner):
         if machine.name in self.partly_installed:
             require(f"S63: {machine.name} starts half a release")
         flaw, now_s = self.flaw_on(machine), self.world.agenda.now_s
-        process = Process(machine.version, flaw, now_s, machine.life, crashed_s)
+        process = Process(machine.version, flaw, now_s, machine.pid, crashed_s)
         self._processes[machine.name] = process
         self._first_started_s.setdefault(process.release, now_s)
         self._tell(machine, ProgramState.STARTED)

@@ -73,7 +73,7 @@ class Scenario:
 
 def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None = None) -> Scenario:
     """Choose a scenario at random, apart from what is given."""
-    is_free = flaw is None and mishap is None
+    is_unconstrained = flaw is None and mishap is None
     flaw, nodes = flaw or rng.choice(_FIRST_FLAWS), rng.choice((2, 3, 3, 4, 5))
     checks = (CHECK,) if flaw is Flaw.FAILS_CHECKS else ()
     config = draw_agents(rng, nodes, runs=2, takes_over=1, checks=checks)
@@ -89,7 +89,7 @@ def draw_scenario(rng: Random, flaw: Flaw | None = None, mishap: Mishap | None =
     mishap = mishap or rng.choice(list(Mishap))
     if flaw is Flaw.STARTS_SLOWLY and mishap is Mishap.REBOOT:
         mishap = Mishap.NONE  # outside its turn, a program that starts this slowly has failed
-    if is_free and flaw is Flaw.NONE:
+    if is_unconstrained and flaw is Flaw.NONE:
         flaw = rng.choice((Flaw.NONE, Flaw.RESTARTS_AGENT))
     return Scenario(config, strategy, flaw, hosts, mishap, goes_on)
 
@@ -113,8 +113,8 @@ class ScenarioRun(Script):
         world.narrate(f"in another cluster, {scenario}")
         self._form()
         self._start(NEW)
-        self._suffer(scenario.mishap, self._rng.choice(self._machines))
-        self._expect(self._has_stopped, "the rollout neither ends nor pauses")
+        self._inject_mishap(scenario.mishap, self._rng.choice(self._machines))
+        self._expect(self._has_ended_or_paused, "the rollout neither ends nor pauses")
         if self._record.rollout is not None:
             self._answer_pause()
         elif self._record.rollout_end is not None and self._record.rollout_end.rollback:
@@ -122,7 +122,7 @@ class ScenarioRun(Script):
             require("S49: a working release is rolled back" if scenario.flaw.is_harmless else None)
             self._expect(lambda: self._all_serve(OLD), "the previous release does not serve")
         elif scenario.flaw.is_harmless:
-            self._expect(lambda: self._clients.is_green, "--wait does not end")
+            self._expect(lambda: self._clients.has_wait_succeeded, "--wait does not end")
 
     def _answer_pause(self) -> None:
         """Check that the pause is justified, and then end the rollout as an operator would."""
@@ -153,7 +153,7 @@ class ScenarioRun(Script):
 
     # --- mishaps ----------------------------------------------------------------------------------
 
-    def _suffer(self, mishap: Mishap, victim: Machine) -> None:
+    def _inject_mishap(self, mishap: Mishap, victim: Machine) -> None:
         world = self.world
         match mishap:
             case Mishap.NONE:
@@ -175,7 +175,7 @@ class ScenarioRun(Script):
 
     def _lose_host(self, victim: Machine) -> None:
         """Kill a host as the rollback begins. The others must recover without it (R64)."""
-        self._run_until(lambda: self._rolls_back() or self._has_stopped())
+        self._run_until(lambda: self._rolls_back() or self._has_ended_or_paused())
         if self._rolls_back():
             self.world.kill(victim)
             others = [machine for machine in self._machines if machine is not victim]
@@ -195,10 +195,10 @@ class ScenarioRun(Script):
             is_last_turn = [member.membership for member in old] == [MembershipState.AWAY]
             return [old[0].id] if is_last_turn else []
 
-        self._run_until(lambda: bool(last_away()) or self._has_stopped())
+        self._run_until(lambda: bool(last_away()) or self._has_ended_or_paused())
         world.store.replicate()
         for name in last_away():
-            self._run_until(self._has_stopped)
+            self._run_until(self._has_ended_or_paused)
             world.pause(world.machines[name], self._rng.uniform(0.0, 12.0))
             self._wait(self._rng.uniform(0.0, 0.2))
             world.store.lose()

@@ -21,7 +21,7 @@ PROBING = Probing(interval_s=1.0, wait_s=20.0)
 SUPERVISION = Supervision(healthy_after_s=1.0, wait_s=20.0)
 CHECK = Check(name="errors", at_most=0.1, samples=2, interval_s=1.0)
 OPERATOR = "operator"
-_PATIENCE_S = 240.0
+_TIMEOUT_S = 240.0
 
 
 def draw_agents(rng: Random, nodes: int, runs: int, takes_over: int, **more: Any) -> WorldConfig:
@@ -83,7 +83,7 @@ class Script:
         self.world.store.restart()
         self.world.network.resubscribe(*self._machines)
 
-    def _has_stopped(self) -> bool:
+    def _has_ended_or_paused(self) -> bool:
         return self._record.rollout is None or self._record.rollout.pause is not None
 
     def _all_serve(self, release: int, skipped: Collection[str] = ()) -> bool:
@@ -103,7 +103,7 @@ class Script:
         reached: Callable[[], bool],
         problem: str,
         invariant: str = "S49",
-        limit_s: float = _PATIENCE_S,
+        limit_s: float = _TIMEOUT_S,
     ) -> None:
         """Run until `reached()`, or raise `problem` as a violation of `invariant`."""
         require(None if self._run_until(reached, limit_s) else f"{invariant}: {problem}")
@@ -111,5 +111,5 @@ class Script:
     def _wait(self, duration_s: float) -> None:
         self._run_until(lambda: False, duration_s)
 
-    def _run_until(self, reached: Callable[[], bool], limit_s: float = _PATIENCE_S) -> bool:
+    def _run_until(self, reached: Callable[[], bool], limit_s: float = _TIMEOUT_S) -> bool:
         return self.world.run_for(limit_s, reached)

@@ -49,7 +49,7 @@ class Series(Fleet):
         self.world.programs = Programs(
             self.world, rng, self._flaws, self.world.machines, rng.uniform(1.5, 12.0)
         )
-        self._holds = False
+        self._has_own_hold = False
         self._skipped: set[str] = set()
 
     def play(self) -> None:
@@ -58,25 +58,25 @@ class Series(Fleet):
         world.narrate(f"in another cluster, a series begins; takes_over={world.config.takes_over}")
         self._form()
         for release, flaw in self._flaws.items():
-            self._between(release)
+            self._between_rollouts(release)
             had = {machine.version for machine in self._machines}
             # If the only nodes with that release have retired, the cluster no longer knows it as
             # good.
             if max(had) < ledger.done:
-                ledger.done = min(had - ledger.given_up, default=OLD)
-            is_tidy = not self._holds and self._acts_at(ledger.last_good(world))
-            if flaw is Flaw.NONE and is_tidy and self._chance(0.4):
+                ledger.done = min(had - ledger.rejected, default=OLD)
+            is_steady = not self._has_own_hold and self._acts_at(ledger.last_good(world))
+            if flaw is Flaw.NONE and is_steady and self._chance(0.4):
                 self._upgrade_by_hand(release)
                 continue
             self._roll_out(release)
-            may_repeat = release in ledger.given_up and not self._all_have(release)
+            may_repeat = release in ledger.rejected and not self._all_have(release)
             if flaw is Flaw.NONE and may_repeat and self._chance(0.3):
                 self._roll_out(release)  # the operator names it again
 
     def _chance(self, probability: float) -> bool:
         return self._rng.random() < probability
 
-    def _between(self, release: int) -> None:
+    def _between_rollouts(self, release: int) -> None:
         """Let one thing happen before the next rollout."""
         good, machine = self._ledger.last_good(self.world), self._rng.choice(self._machines)
         match self._rng.choice(("join", "retire", "restart", "restart", "hold", "", "")):
@@ -86,10 +86,10 @@ class Series(Fleet):
             case "retire":
                 self._retire(machine)
             case "restart":
-                self._restart(min(machine, *self._machines, key=lambda one: one.version))
+                self._restart(min(machine, *self._machines, key=lambda machine: machine.version))
             case "hold":
                 self.world.execute(_OWN_HOLD, OPERATOR)
-                self._holds = True
+                self._has_own_hold = True
             case _:
                 pass
         # Wait until the good release serves, or long enough for any flaw to show.
@@ -107,12 +107,12 @@ class Series(Fleet):
             bake_ms=rng.choice((0, 15_000)),
             on_unhealthy=rng.choice((OnUnhealthy.ALL, *OnUnhealthy)),
         )
-        is_tidy, self._skipped = self._all_serve(good), set()
+        is_steady, self._skipped = self._all_serve(good), set()
         if not self._all_have(good):
             self._coverage.note("S53")
         if flaw.harms_others:
             self._coverage.note("S54")
-        programs.has_outage = flaw is Flaw.NONE and is_tidy and self._chance(0.25)
+        programs.has_outage = flaw is Flaw.NONE and is_steady and self._chance(0.25)
         if programs.has_outage or flaw is Flaw.FAILS_REQUESTS:
             self._coverage.note("S55")
             self._wait(3.0)
@@ -129,9 +129,9 @@ class Series(Fleet):
         if programs.has_outage:
             self._expect(lambda: self._all_serve(release), "the hotfix is held back", "S55")
             programs.has_outage = False
-        is_calm = not self._disturb(release)
-        self._attend(release, strategy, is_calm=is_calm and is_tidy)
-        self._conclude(release, good)
+        is_undisturbed = not self._disturb(release)
+        self._answer_pauses(release, strategy, is_undisturbed=is_undisturbed and is_steady)
+        self._check_outcome(release, good)
 
     def _disturb(self, release: int) -> bool:
         """Perhaps let a host join, retire, crash or reboot in the rollout; true if one did."""
@@ -140,7 +140,7 @@ class Series(Fleet):
         if not event:
             return False
         first, victim = self._rng.choices(self._machines, k=2)
-        self._run_until(lambda: first.version == release or self._has_stopped(), 20.0)
+        self._run_until(lambda: first.version == release or self._has_ended_or_paused(), 20.0)
         if self._record.rollout is None or self._record.rollout.rollback:
             return False
         if event == "join":
@@ -157,23 +157,23 @@ class Series(Fleet):
             self._crash(victim)
         return True
 
-    def _attend(self, release: int, strategy: Strategy, *, is_calm: bool) -> None:
+    def _answer_pauses(self, release: int, strategy: Strategy, *, is_undisturbed: bool) -> None:
         """Answer each pause until the rollout has ended, or is being rolled back.
 
-        `is_calm` says that the cluster was healthy at the start, and that nothing has disturbed the
-        rollout. Only then is a stall a violation.
+        `is_undisturbed` says that the cluster was healthy at the start, and that nothing has
+        disturbed the rollout. Only then is a stall a violation.
         """
         world, flaw = self.world, self._flaws[release]
         # Sometimes the operator steps in during the bake time, once every node has the release.
-        has_doubts = strategy.bake_ms > 0 and self._chance(0.3)
+        will_intervene = strategy.bake_ms > 0 and self._chance(0.3)
 
         def needs_operator() -> bool:
-            is_doubted = has_doubts and self._all_serve(release)
-            return self._has_stopped() or self._rolls_back() or is_doubted
+            intervenes_now = will_intervene and self._all_serve(release)
+            return self._has_ended_or_paused() or self._rolls_back() or intervenes_now
 
         for pauses in range(3):
             has_stalled = not self._run_until(needs_operator, _STALLED_S)
-            if has_stalled and is_calm and flaw in (Flaw.NONE, Flaw.FAILS_REQUESTS):
+            if has_stalled and is_undisturbed and flaw in (Flaw.NONE, Flaw.FAILS_REQUESTS):
                 invariant = "S49" if flaw is Flaw.NONE else "S55"
                 require(f"{invariant}: the rollout neither ends nor pauses")
             rollout = self._record.rollout
@@ -193,7 +193,7 @@ class Series(Fleet):
                 self._note_rejection(release)
                 self._skipped.add(name)
             # By resuming, the operator accepts that the release spreads.
-            self._ledger.may_spread, is_calm = True, False
+            self._ledger.may_spread, is_undisturbed = True, False
             self._wait(3.0)
             world.command(ResumeRollout(OPERATOR))
         goes_back = flaw.harms_others or self._chance(0.4)
@@ -221,7 +221,7 @@ class Series(Fleet):
                 return
         self._restart(self._rng.choice(self._machines))
 
-    def _conclude(self, release: int, good: int) -> None:
+    def _check_outcome(self, release: int, good: int) -> None:
         """Check how the rollout has ended, and take a bad release back.
 
         `good` is the release that was the last good one before the rollout.
@@ -230,16 +230,16 @@ class Series(Fleet):
         self._await_end()
         end = self._record.rollout_end
         assert end is not None
-        ledger.check_rejected(world)
+        ledger.check_failed_verify(world)
         if not (end.aborted or end.rollback or end.skipped) and self._all_have(release):
             ledger.done = release
         has_passed = ledger.last_good(world) == release  # even if an abort has come too late
         if (end.aborted or end.rollback) and not has_passed:
-            ledger.given_up.add(release)
-        if self._record.hold is not None and not self._holds:
+            ledger.rejected.add(release)
+        if self._record.hold is not None and not self._has_own_hold:
             self._coverage.note("S56")
         if end.rollback:
-            self._check_back()
+            self._check_rollback()
         elif has_passed:
             if flaw.is_harmless:
                 self._check_risen(release)
@@ -252,7 +252,7 @@ class Series(Fleet):
         elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
             # The rollback is refused if no node has the release.
             if world.command(AbortRollout(OPERATOR, rollback=True)):
-                self._follow_back(release)
+                self._follow_rollback(release)
         elif not end.aborted and (self._all_have(release) or not end.all_left_out):
             # The rollout counts as a success although nodes were skipped.
             ledger.done = release
@@ -266,18 +266,18 @@ class Series(Fleet):
         ledger.done = good
         self._skipped.clear()
         self._run_until(lambda: self._record.rollout is not None, 10.0)
-        self._follow_back(release)
+        self._follow_rollback(release)
 
-    def _follow_back(self, release: int) -> None:
+    def _follow_rollback(self, release: int) -> None:
         """Wait for a rollback or downgrade that was ordered after a rollout's end, and check it."""
-        self._ledger.given_up.add(release)
+        self._ledger.rejected.add(release)
         self._await_end()
         self._skipped = {
             machine.name
             for machine in self._machines
             if machine.name in self._skipped and self._ledger.is_left_behind(self.world, machine)
         }
-        self._check_back()
+        self._check_rollback()
 
     def _all_have(self, release: int) -> bool:
         return all(machine.version == release for machine in self._machines)
@@ -297,10 +297,12 @@ class Series(Fleet):
         from a broken good release, and going on would stop the only nodes that serve.
         """
         good = self._ledger.last_good(self.world)
-        if flaw is not Flaw.BREAKS_OLD or any(one.version == good for one in self._machines):
+        if flaw is not Flaw.BREAKS_OLD or any(
+            machine.version == good for machine in self._machines
+        ):
             return
         for _ in self._machines:
-            self._run_until(self._has_stopped)
+            self._run_until(self._has_ended_or_paused)
             rollout = self._record.rollout
             if rollout is None or rollout.pause is None:
                 return
@@ -308,11 +310,11 @@ class Series(Fleet):
             self._wait(3.0)
             self.world.command(ResumeRollout(OPERATOR))
 
-    def _check_back(self) -> None:
+    def _check_rollback(self) -> None:
         """Check that all nodes serve with the last good release, unless they were skipped (S53)."""
         world, good = self.world, self._ledger.last_good(self.world)
         version = world.versions[good]
-        if good in self._ledger.given_up:
+        if good in self._ledger.rejected:
             require(f"S53: the cluster acts at {version}, which was given up")
         for machine in self._machines:
             if machine.version != good and machine.name not in self._skipped:
@@ -325,15 +327,15 @@ class Series(Fleet):
 
     def _check_risen(self, release: int) -> None:
         self._check_hold()
-        if self._holds and self._chance(0.5):
+        if self._has_own_hold and self._chance(0.5):
             self.world.release_hold()
-            self._holds = False
-        if not self._holds:
+            self._has_own_hold = False
+        if not self._has_own_hold:
             self._expect(lambda: self._acts_at(release), "the version does not rise", "S56")
 
     def _check_hold(self) -> None:
         """Check that the operator's own hold, if any, is the only one that is left (S56)."""
         self._wait(2.0)
         reason = self._record.hold.reason if self._record.hold else None
-        if reason != (_OWN_HOLD.reason if self._holds else None):
+        if reason != (_OWN_HOLD.reason if self._has_own_hold else None):
             require(f"S56: the hold stays: {reason}" if reason else "S56: the operator's hold ends")

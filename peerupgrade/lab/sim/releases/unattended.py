@@ -29,13 +29,13 @@ _WATCHED_S = 100.0
 _LATE = "late"  # the host that joins with the new release
 
 
-class Way(StrEnum):
+class RollbackKind(StrEnum):
     """How the release is taken back."""
 
     AUTOMATIC = "the rollout rolls back by itself"
     ROLLBACK = "the operator orders a rollback"
     DOWNGRADE = "the operator orders a downgrade"
-    GIVE_UP = "the operator gives a failed installation up"
+    ABORT_INSTALL = "the operator gives a failed installation up"
 
 
 class Unattended(Script):
@@ -47,10 +47,17 @@ class Unattended(Script):
         config = draw_agents(rng, nodes, runs=1, takes_over=1, prepares=prepares)
         super().__init__(Hosts(config, rng, lambda _world, _what: None, tracing=tracing))
         self._coverage = coverage
-        self._way: Way = rng.choice([*Way, Way.AUTOMATIC, Way.ROLLBACK])
-        self._source = Source.UP if self._way is Way.DOWNGRADE else rng.choice(list(Source))
-        flaws = {Way.AUTOMATIC: rng.choice(_FLAWS), Way.GIVE_UP: Flaw.INSTALL_FAILS}
-        flaw = flaws.get(self._way, Flaw.NONE)
+        self._kind: RollbackKind = rng.choice(
+            [*RollbackKind, RollbackKind.AUTOMATIC, RollbackKind.ROLLBACK]
+        )
+        self._source = (
+            Source.UP if self._kind is RollbackKind.DOWNGRADE else rng.choice(list(Source))
+        )
+        flaws = {
+            RollbackKind.AUTOMATIC: rng.choice(_FLAWS),
+            RollbackKind.ABORT_INSTALL: Flaw.INSTALL_FAILS,
+        }
+        flaw = flaws.get(self._kind, Flaw.NONE)
         # A late host runs no verify step. With a hidden flaw, it would pass for a working one.
         hosts = config.prepares - ({_LATE} if self._source.is_lost or flaw.is_hidden else set())
         self.world.programs = Programs(self.world, rng, {NEW: flaw}, hosts, rng.uniform(1.5, 12.0))
@@ -58,14 +65,14 @@ class Unattended(Script):
     def play(self) -> None:
         """Run the story; raise `ViolationError` if clients see what must not happen."""
         world, rng = self.world, self._rng
-        world.narrate(f"in another cluster, {self._way}, and the source {self._source}")
+        world.narrate(f"in another cluster, {self._kind}, and the source {self._source}")
         self._form()
         self._coverage.note("S63")
         # The source is lost only after the first drain, so that the new release can be prepared.
         world.source = Source.UP if self._source.is_lost else self._source
         # A downgrade needs a finished upgrade. Otherwise a long bake time keeps a rollback
         # possible.
-        bake_ms = 0 if self._way is Way.DOWNGRADE else 600_000
+        bake_ms = 0 if self._kind is RollbackKind.DOWNGRADE else 600_000
         strategy = Strategy(bake_ms=bake_ms, on_unhealthy=OnUnhealthy.ALL)
         self._order(StartRollout(world.versions[NEW], OPERATOR, "", strategy))
         self._run_until(lambda: bool(world.programs.drained))
@@ -75,29 +82,29 @@ class Unattended(Script):
             world.downloads -= {(name, OLD) for name in world.machines}
         if rng.choice((False, True)):
             self._add(_LATE, NEW)
-        self._go_back()
-        self._suffer(rng.choice(self._machines))
-        self._run_until(self._has_stopped, _WATCHED_S)
-        self._expect(self._is_back, "the way back leaves a living host behind", "S63")
-        if self._way is not Way.DOWNGRADE and self._record.acting != world.versions[OLD]:
+        self._roll_back()
+        self._inject_mishap(rng.choice(self._machines))
+        self._run_until(self._has_ended_or_paused, _WATCHED_S)
+        self._expect(self._is_rolled_back, "the way back leaves a living host behind", "S63")
+        if self._kind is not RollbackKind.DOWNGRADE and self._record.acting != world.versions[OLD]:
             require("S63: the version has risen on the way back")
 
-    def _go_back(self) -> None:
-        match self._way:
-            case Way.AUTOMATIC:
+    def _roll_back(self) -> None:
+        match self._kind:
+            case RollbackKind.AUTOMATIC:
                 self._run_until(self._rolls_back)
-            case Way.ROLLBACK:
+            case RollbackKind.ROLLBACK:
                 self._wait(self._rng.uniform(0.0, 20.0))
                 self._order(AbortRollout(OPERATOR, rollback=True))
-            case Way.DOWNGRADE:
+            case RollbackKind.DOWNGRADE:
                 self._run_until(lambda: self._record.data == self.world.versions[NEW])
                 self._order(StartDowngrade(self.world.versions[OLD], OPERATOR))
-            case Way.GIVE_UP:
-                self._run_until(self._has_stopped)
+            case RollbackKind.ABORT_INSTALL:
+                self._run_until(self._has_ended_or_paused)
                 skip = SkipNode(min(self.world.programs.partly_installed), OPERATOR)
                 self._order(self._rng.choice((skip, AbortRollout(OPERATOR))))
 
-    def _suffer(self, victim: Machine) -> None:
+    def _inject_mishap(self, victim: Machine) -> None:
         world = self.world
         self._wait(self._rng.uniform(0.0, 3.0))
         match self._rng.choice(("death", "reboot", "store", "")):
@@ -110,11 +117,11 @@ class Unattended(Script):
             case _:
                 pass
 
-    def _is_back(self) -> bool:
+    def _is_rolled_back(self) -> bool:
         """True if every living host serves, and has the old release unless it cannot get that."""
         world = self.world
         living = [machine for machine in self._machines if machine.node is not None]
-        if len(living) < len(self._machines) or self._way is Way.GIVE_UP:
+        if len(living) < len(self._machines) or self._kind is RollbackKind.ABORT_INSTALL:
             # A dead host spends the budget, so programs that work are rightly left as they are.
             return all(map(world.programs.serves, living))
         # The late host has never had the old release, and cannot get it without the source.

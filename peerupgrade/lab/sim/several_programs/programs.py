@@ -61,11 +61,13 @@ class ProgramWorld(FormatWorld):
         tracing: bool = False,
     ) -> None:
         together = [
-            Release({k: v for one in programs for k, v in one.collections(version).items()})
+            Release({k: v for program in programs for k, v in program.collections(version).items()})
             for version in VERSIONS
         ]
         super().__init__(config, rng, together, tracing=tracing)
-        self.programs_by_name: Mapping[str, Program] = {one.name: one for one in programs}
+        self.programs_by_name: Mapping[str, Program] = {
+            program.name: program for program in programs
+        }
         self.open: set[Machine] = set()  # between the startup and the shutdown
         self.store.skew_ms = EPOCHS_BEGIN_MS  # a clock that is roughly right
 

@@ -24,7 +24,7 @@ from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.several_programs.programs import STARTUP_S, Program, ProgramWorld
 
 _JOBS = (JOB, "mail", "report")
-_EPISODES, _LOOK_S, _PATIENCE_S = 4, 0.25, 120.0
+_EPISODES, _POLL_S, _TIMEOUT_S = 4, 0.25, 120.0
 # The longest pause of a job. If a master leaves without a successor, the next election waits for
 # the lifetime of a lock, and the new master may have to hand its role over once more.
 _ELECTION_S = 6.0
@@ -72,7 +72,7 @@ class ProgramStory:
         self.world, self._rng, self._coverage = world, world.rng, coverage
         self.release = 0
         self._numbers = count(1)
-        self._calm_from_s = 0.0  # when the last fault has had all its effects
+        self._excused_until_s = 0.0  # when the last fault has had all its effects
         self._idle_since_s: dict[str, float] = {}
         self._failed_on: set[Machine] = set()
 
@@ -158,8 +158,8 @@ class ProgramStory:
             for name in rng.choices(_STORM, k=4):
                 world.narrate(f"fault: {name}")
                 FAULTS[name](Injection(world, rng))
-                thawed_s = max(machine.paused_until_s for machine in world.machines.values())
-                self._excuse(max(20.0, thawed_s - world.agenda.now_s))
+                resumed_s = max(machine.paused_until_s for machine in world.machines.values())
+                self._excuse(max(20.0, resumed_s - world.agenda.now_s))
                 self.run(rng.uniform(0.0, 4.0))
             self.run(20.0)
 
@@ -170,7 +170,9 @@ class ProgramStory:
             jobs, world.jobs.broken = world.jobs_of(machine), {machine: 0.01}
             self.run(15.0)
             self._failed_on.add(machine)
-            untried = (one for one in world.machines.values() if one not in self._failed_on)
+            untried = (
+                machine for machine in world.machines.values() if machine not in self._failed_on
+            )
             if jobs in map(world.jobs_of, untried) and world.jobs.running == [machine]:
                 require(f"S61: the job keeps failing on {machine.name}")
             world.jobs.broken = {}
@@ -179,7 +181,9 @@ class ProgramStory:
 
     def nodes_of(self, program: str) -> list[Machine]:
         """Return the machines of a program."""
-        return [one for name, one in self.world.machines.items() if name.startswith(program)]
+        return [
+            machine for name, machine in self.world.machines.items() if name.startswith(program)
+        ]
 
     def scale(self, program: str, size: int) -> None:
         """Start or stop nodes until a program has so many."""
@@ -229,23 +233,23 @@ class ProgramStory:
 
     def run(self, duration_s: float) -> None:
         """Let time pass, and check that the jobs run."""
-        for _ in range(round(duration_s / _LOOK_S)):
-            self.world.run_for(_LOOK_S)
+        for _ in range(round(duration_s / _POLL_S)):
+            self.world.run_for(_POLL_S)
             self._check_jobs()
 
     def expect(self, reached: Callable[[], bool], awaited: str) -> None:
         """Let time pass until a condition holds, or raise `ViolationError`."""
-        end_s = self.world.agenda.now_s + _PATIENCE_S
+        end_s = self.world.agenda.now_s + _TIMEOUT_S
         while not reached():
             if self.world.agenda.now_s > end_s:
                 require(f"S61: with several programs, the wait for {awaited} does not end")
-            self.run(_LOOK_S)
+            self.run(_POLL_S)
 
     # --- checks -----------------------------------------------------------------------------------
 
     def _excuse(self, duration_s: float) -> None:
         """Allow the jobs to pause for this long, because of a fault or a start."""
-        self._calm_from_s = max(self._calm_from_s, self.world.agenda.now_s + duration_s)
+        self._excused_until_s = max(self._excused_until_s, self.world.agenda.now_s + duration_s)
 
     def _gets_work(self, machine: Machine) -> bool:
         return machine in self.world.open and self.world.serves(machine)
@@ -269,7 +273,7 @@ class ProgramStory:
         self._idle_since_s = {job: self._idle_since_s.get(job, now_s) for job in sorted(idle)}
         for job, since_s in self._idle_since_s.items():
             self._coverage.note("S61")
-            if now_s > max(since_s, self._calm_from_s) + _ELECTION_S:
+            if now_s > max(since_s, self._excused_until_s) + _ELECTION_S:
                 require(f"S61: no node has run {job} for {now_s - since_s:.1f} s")
 
     def _require_finished(self, hook: HookState) -> None:

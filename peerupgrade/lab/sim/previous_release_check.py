@@ -31,11 +31,11 @@ from peerupgrade.lab.sim.world import World
 
 # How many of the copies are tried in each simulation.
 _TRIED = 3
-_PATIENCE_S = 30.0
+_TIMEOUT_S = 30.0
 
 
 @dataclass(slots=True)
-class WayBack:
+class PreviousReleaseCheck:
     """Keeps copies of the store during raises, and tries the previous release on them.
 
     It passes every event on to `checker`. `moments` has the copies, each with its time.
@@ -44,11 +44,11 @@ class WayBack:
     checker: Checker
     moments: list[tuple[float, SimStore]] = field(default_factory=list)
 
-    def observe(self, world: Kernel, what: Observed) -> None:
+    def observe(self, world: Kernel, event: Observed) -> None:
         """Pass an event on to the checker, and keep a copy of the store if a raise is under way."""
-        self.checker.observe(world, what)
-        if isinstance(what, StoreServed) and what.store is world.store:
-            is_commit = isinstance(what.request, Commit) and isinstance(what.reply, Done)
+        self.checker.observe(world, event)
+        if isinstance(event, StoreServed) and event.store is world.store:
+            is_commit = isinstance(event.request, Commit) and isinstance(event.reply, Done)
             if is_commit and _is_unused(world.store.state):
                 self.moments.append((world.agenda.now_s, world.store.clone()))
 
@@ -59,7 +59,7 @@ class WayBack:
             world = World(replace(config, gossip_s=0.0, writes=False), rng, lambda *_: None)
             world.store, world.agenda.now_s = store, at_s
             store.replica_up, store.refuses_writes_from_s = True, float("inf")
-            problem = _return(world)
+            problem = _start_previous_release(world)
             if problem:
                 raise ViolationError(f"S46: if all nodes die at {at_s:.2f} s, {problem}")
 
@@ -87,7 +87,7 @@ def _is_unused(state: StoreState) -> bool:
     return all(version <= record.data for version in used)
 
 
-def _return(world: World) -> str:
+def _start_previous_release(world: World) -> str:
     """Start the previous release and follow its refusal; return "" if it serves, or why not."""
     record = world.store.state.record
     assert has_formed(record)
@@ -95,14 +95,14 @@ def _return(world: World) -> str:
     machine = _start(world, "previous", previous)
     if machine.membership.rule == Rule.INSTALLED_BELOW_ACTING:
         world.kill(machine)
-        world.run_for(_PATIENCE_S)  # the leases end before an operator reads the error
+        world.run_for(_TIMEOUT_S)  # the leases end before an operator reads the error
         if not world.command(RequestDowngrade(previous, "operator")):
             return f"the downgrade to {previous} is refused"
         # The command brings its own master, and stays until the downgrade is confirmed.
         temporary_master = _start(world, "command", record.acting, observes=True)
         state = world.store.state
         world.run_for(
-            _PATIENCE_S,
+            _TIMEOUT_S,
             lambda: not (state.record and (state.record.downgrade or state.record.downgraded_from)),
         )
         world.feed(temporary_master, Stop(leave=True))
@@ -116,8 +116,8 @@ def _start(world: World, name: str, version: Version, *, observes: bool = False)
     machine, record = world.add(name, world.versions.index(version)), world.store.state.record
     assert record is not None
     machine.observes, machine.level = observes, record.level
-    machine.has_program = not observes  # the node of a command converts no documents
+    machine.is_embedded = not observes  # the node of a command converts no documents
     world.start(machine)
     membership = machine.membership
-    world.run_for(_PATIENCE_S, lambda: bool(membership.operating or membership.refusal))
+    world.run_for(_TIMEOUT_S, lambda: bool(membership.operating or membership.refusal))
     return machine
