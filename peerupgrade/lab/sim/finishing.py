@@ -32,11 +32,13 @@ def intervene(world: World) -> None:
             (advice.source, operator.first_remedy(advice))
             for advice in operator.advice(operator.why())
         )
-        new = [(source, way) for source, way in pairs if way and way.act != Act.WAIT]
-        if not (new := [pair for pair in new if (pair[1].nodes or pair[1]) not in followed]):
+        actionable = [(source, way) for source, way in pairs if way and way.act != Act.WAIT]
+        new = [(source, way) for source, way in actionable if (way.nodes or way) not in followed]
+        if not new:
             break
-        followed.add(new[0][1].nodes or new[0][1])
-        operator.follow(*new[0])
+        source, way = new[0]
+        followed.add(way.nodes or way)
+        operator.follow(source, way)
     newest = max((machine.version for machine in world.machines.values()), default=0)
     for machine in world.machines.values():
         is_busy = machine.paused(world.agenda.now_s) or (machine.name,) in followed

@@ -309,14 +309,13 @@ class AdviceFollower:
         # The advice is not to blame if another host has failed without the cluster knowing.
         if any(map(self._seems_to_serve, world.store.state.members.keys() - lost)):
             return
-        # A single node cannot be upgraded without an outage. A host with a bad release may be what
-        # breaks the others, so stopping it can be the repair.
-        if len(world.store.state.members) > 1 and not (
-            is_within_budget or world.is_bad(machine.version)
-        ):
-            require(
-                f"S66: {self._blamed_remedy} takes down {machine.name}, the last host that serves"
-            )
+        # A single node cannot be upgraded without an outage.
+        if len(world.store.state.members) <= 1 or is_within_budget:
+            return
+        # A host with a bad release may be what breaks the others, so stopping it can be the repair.
+        if world.is_bad(machine.version):
+            return
+        require(f"S66: {self._blamed_remedy} takes down {machine.name}, the last host that serves")
 
     def _seems_to_serve(self, name: str) -> bool:
         """True if the cluster has no evidence yet that a host has failed or died."""

@@ -364,7 +364,9 @@ class Operator:
                 machine.disk, machine.disk_lost = PersistedState(), True
             elif way.act == Act.UPDATE:
                 machine.level += 1 if way.arguments == ("newer",) else -1
-            if way.act in (Act.START, Act.RESET, Act.UPDATE) and (way.nodes or not machine.node):
+            needs_start = way.act in (Act.START, Act.RESET, Act.UPDATE)
+            # A remedy that names no node is meant only for the nodes that are down.
+            if needs_start and (way.nodes or not machine.node):
                 world.restart(machine)
 
     def _requests(self, way: Way) -> list[requests.Request]:

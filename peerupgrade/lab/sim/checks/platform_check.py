@@ -119,9 +119,10 @@ class PlatformCheck:
         self._check_crashes(before, record)
         if master is not None and master.observes:
             self.coverage.note("S42")
-            if (record.acting_order, record.floor) > (before.acting_order, before.floor) and (
-                record.downgrades == before.downgrades
-            ):
+            has_risen = (record.acting_order, record.floor) > (before.acting_order, before.floor)
+            # A downgrade increases `acting_order`, too, and an observer may finish one (R54).
+            is_downgrade = record.downgrades != before.downgrades
+            if has_risen and not is_downgrade:
                 raise ViolationError(f"S42: the observer {master.name} raises to {record.floor}")
         if record.floor > before.floor:
             self.coverage.note("S40")

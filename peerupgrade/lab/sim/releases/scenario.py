@@ -130,13 +130,13 @@ class ScenarioRun(Script):
         assert rollout is not None
         # Once the acting version has risen, the rollout can no longer be rolled back.
         is_too_late = self._record.acting != self.world.versions[OLD]
-        is_unattended = scenario.strategy.on_unhealthy is OnUnhealthy.ALL and not is_too_late
+        should_roll_back = scenario.strategy.on_unhealthy is OnUnhealthy.ALL and not is_too_late
         # An old node that has just rebooted may have failed for that reason, and an installation
         # that was interrupted twice is not repeated again.
         rebooted = scenario.mishap is Mishap.REBOOT
         is_unclear = rebooted and scenario.flaw in (Flaw.BREAKS_OLD, Flaw.PARTLY_INSTALLED)
         needs_operator = scenario.flaw is Flaw.INSTALL_FAILS or is_unclear
-        if (is_unattended or scenario.flaw.is_harmless) and not needs_operator:
+        if (should_roll_back or scenario.flaw.is_harmless) and not needs_operator:
             require(f"S49: the rollout needs an operator: {rollout.pause and rollout.pause.reason}")
         release = OLD
         if scenario.goes_on or is_too_late:

@@ -238,6 +238,7 @@ class Series(Fleet):
             ledger.rejected.add(release)
         if self._record.hold is not None and not self._has_own_hold:
             self._coverage.note("S56")
+        is_bad_and_not_aborted = not (end.aborted or flaw.is_harmless)
         if end.rollback:
             self._check_rollback()
         elif has_passed:
@@ -249,7 +250,7 @@ class Series(Fleet):
                 return
             if not flaw.is_harmless or self._chance(0.15):
                 self._downgrade(release, good)
-        elif flaw.harms_others or self._chance(0.25) or not (end.aborted or flaw.is_harmless):
+        elif flaw.harms_others or self._chance(0.25) or is_bad_and_not_aborted:
             # The rollback is refused if no node has the release.
             if world.command(AbortRollout(OPERATOR, rollback=True)):
                 self._follow_rollback(release)
