@@ -9,6 +9,8 @@ from peerupgrade.core.messages.requests import Commit
 from peerupgrade.core.model.rollout_options import OnUnhealthy, Strategy
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout
 from peerupgrade.lab.sim.checks.checker import Checker
+from peerupgrade.lab.sim.checks.judging import ViolationError
+from peerupgrade.lab.sim.checks.liveness_check import LivenessCheck
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.observed import StoreServed
 from peerupgrade.lab.sim.world import World
@@ -115,6 +117,16 @@ def test_a_rollout_that_waits_for_a_dead_member_can_be_aborted(cluster):
     assert cluster.world.command(AbortRollout("ann"))
     cluster.run(5.0)
     assert (cluster.record.rollout, cluster.world.store.state.slots) == (None, {})
+
+
+def test_the_simulator_judges_the_blame_of_an_unreachable_member(monkeypatch):
+    """The check finds the blamed member in the master's words, so a rewording could silence it."""
+    monkeypatch.setattr(LivenessCheck, "has_been_silent", lambda *_: False)
+    cluster = Cluster()
+    cluster.bake()
+    cluster.kill("a")
+    with pytest.raises(ViolationError, match="S44: a is blamed"):
+        cluster.run(20.0)
 
 
 @pytest.mark.parametrize("bake_ms", [600_000, 10_000])
