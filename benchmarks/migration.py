@@ -113,7 +113,7 @@ async def _converting(at: Place, count: int, pace: str) -> AsyncIterator[peerupg
 
 
 async def _converted_s(at: Place, count: int, pace: str) -> tuple[float, float]:
-    """Measure the seconds until the data version has risen, and then those of the way back."""
+    """Measure the seconds until the data version has risen, and then those of converting back."""
     async with _converting(at, count, pace) as node:
         began_s = time.perf_counter()
         await data_version(node, "2.0")

@@ -2,7 +2,7 @@
 
 The simulator, the exploration of small worlds and the checker of real runs call these after every
 event; production code does not. Each returns None, or a message that begins with the invariant's
-number, such as S1. The guide lists them in `guarantees.md`. Each function's docstring says what
+number, such as S1. The guide lists them in `rules.md`. Each function's docstring says what
 must hold, and the message describes the violation.
 """
 

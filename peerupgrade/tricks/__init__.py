@@ -7,7 +7,7 @@ In this folder:
 
 - `tricks/exit_status.py` wraps `sys.exit`, so that an exit with an error restarts a bake time.
   It can go when Python tells exit handlers the status.
-- `tricks/termination.py` hooks SIGTERM through `faulthandler`, so that an orderly end is no crash.
+- `tricks/termination.py` hooks SIGTERM through `faulthandler`, so that a graceful stop is no crash.
   It can go if programs must handle that signal and stop their node.
 - `tricks/stop_signals.py` passes for a server's signal handler, to end a wait at the start and to
   warn the peers. It can go when servers tell their application of a stop at once.

@@ -16,7 +16,7 @@ from typing import NoReturn
 from peerupgrade.tricks.patching import Patch
 
 # Handlers of these signals often exit with the signal's number, or with the status of a shell.
-_ORDERLY = (None, 0, SIGTERM, 128 + SIGTERM, 128 + SIGINT)
+_GRACEFUL = (None, 0, SIGTERM, 128 + SIGTERM, 128 + SIGINT)
 
 _pending: set[int] = set()
 
@@ -38,8 +38,8 @@ class _PendingExit:
 
 def is_failure(error: BaseException | None) -> bool:
     """Return True if a program that ends with this exception has crashed."""
-    if type(error) is SystemExit:  # aiohttp stops in order with a subclass whose code is 1
-        return error.code not in _ORDERLY
+    if type(error) is SystemExit:  # aiohttp stops gracefully with a subclass whose code is 1
+        return error.code not in _GRACEFUL
     return isinstance(error, Exception)
 
 

@@ -116,7 +116,7 @@ def test_during_a_rollout_it_offers_the_last_good_release(run, node):
     code, out, err = run("rollback", "--yes", "--now", "--by", "ann")
     assert code == ExitCode.OK, err
     assert [(str(one.version), one.now) for one in node.asked] == [("2.0", True)]
-    assert "the rollout to 3.0 is given up" in out
+    assert "the rollout to 3.0 is aborted" in out
 
 
 def test_every_node_is_asked_for_the_version_before_the_rollout(run, node, any_release):

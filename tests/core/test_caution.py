@@ -205,7 +205,7 @@ def test_a_release_is_not_blamed_for_the_crash_of_another():
 def test_a_rejected_release_that_no_member_has_is_not_said_to_be_anywhere():
     last = ended(aborted=True, given_up=(V("2.0"),))
     shown = view(*map(member, "abc"), rollout=None, rollout_end=last)
-    assert judged(shown, install("2.0", "a")).evidence == "it waits; 2.0 was given up"
+    assert judged(shown, install("2.0", "a")).evidence == "it waits; 2.0 was rejected"
 
 
 @pytest.mark.parametrize(("budget", "is_advised"), [(2, True), (3, False)])

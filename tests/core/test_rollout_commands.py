@@ -413,7 +413,7 @@ def test_nobody_is_asked_to_install_what_was_rolled_back():
     left = ended(rollback=True, skipped=("b",))
     shown = view(member("a"), member("b", "2.0"), rollout=None, rollout_end=left)
     (found,) = [one for one in find_blockers(shown, NOW_MS) if one.subject == "a"]
-    assert found.evidence.endswith("2.0 was given up, and is on b")
+    assert found.evidence.endswith("2.0 was rejected, and is on b")
     assert "install 2.0" not in found.remedy
 
 

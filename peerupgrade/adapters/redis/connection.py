@@ -5,7 +5,7 @@ the socket at once, and replies are handled as they are read. No task stands in 
 each would cost a turn of the event loop, and a busy program has only a few turns per second.
 
 Replies arrive in the order of the commands, so each belongs to the oldest waiting one. After any
-failure the connection is given up, and commands without a reply may or may not have been executed.
+failure the connection is closed, and commands without a reply may or may not have been executed.
 
 Deadlines are counted in the steps of `time_limits.py`, so that a stall of this process is not held
 against the server.
@@ -81,7 +81,7 @@ class StoreConnection(Commands, asyncio.Protocol):
 
     Args:
         make: Makes the connection of redis-py, given its argument `on_wait`.
-        timeout_s: The limit for each reply, after which the connection is given up.
+        timeout_s: The limit for each reply, after which the connection is closed.
         address: The name and port of the server; None for a Unix socket.
 
     Attributes:

@@ -15,7 +15,7 @@ crashes is started again after a pause, which grows as long as it keeps crashing
 If the agent opens the program's listening sockets (`run_listen`), the program keeps serving during
 its upgrade, as long as the acting version cannot change. The restart step starts the new release
 beside the old one. Once the new release is healthy, it gets all new connections, and the old one
-finishes its requests and ends. If the upgrade is given up before that, the old release keeps
+finishes its requests and ends. If the upgrade is aborted before that, the old release keeps
 serving while the node reinstalls it. Only a rollback stops an unhealthy release first, because it
 may be what keeps the good one from becoming healthy.
 

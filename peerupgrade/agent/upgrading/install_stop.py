@@ -1,8 +1,8 @@
 """Handles a stop of the agent while its `install_command` runs (R66).
 
 Theory of operation: the command may have asked for this stop, as the script of a package does that
-restarts its service. Or an operator may be stopping the agent with half a release on the disk. The
-signal is the same, so the agent first lets the command go on for up to `stop_timeout_s`:
+restarts its service. Or an operator may be stopping the agent with a partial install on the disk.
+The signal is the same, so the agent first lets the command go on for up to `stop_timeout_s`:
 
     it succeeds                              it is complete
     it waits for `systemctl restart`         it has ended its own agent, and could wait for ever

@@ -1,4 +1,4 @@
-"""The way back to an older release: `rollback`."""
+"""The command `rollback`, which returns the nodes to an older release."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class RollbackScope(NodeScope):
     """The options of `peerupgrade rollback` other than its version and strategy."""
 
     yes: Annotated[bool, flag("Do not ask for a confirmation.", name=("--yes", "-y"))] = False
-    now: Annotated[bool, flag("End the running steps of the rollout that is given up.")] = False
+    now: Annotated[bool, flag("End the running steps of the rollout that is aborted.")] = False
     convert_back: downgrade.ConvertBack = False
 
 
@@ -187,7 +187,7 @@ def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     version = plain(plan.version)
     yield "rollback", f"to {version}: {downgrade.verdict_text(plan)}"
     if plan.gives_up:
-        yield "at once", f"the rollout to {plain(plan.gives_up)} is given up"
+        yield "at once", f"the rollout to {plain(plan.gives_up)} is aborted"
     installs_nothing = plan.ok and plan.lowers and not plan.order
     if installs_nothing:
         yield "at once", f"the cluster acts at {version}, no longer at {plain(plan.acting)}"

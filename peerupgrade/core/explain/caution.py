@@ -149,7 +149,7 @@ def _doubt(snapshot: FormedSnapshot, release: Version | None) -> str:
         return ""
     if is_rejected_release(record, release):
         holders = groups.join_members(snapshot, groups.names_where(snapshot, _has, release))
-        return f"{release} was given up" + (f", and is on {holders}" if holders else "")
+        return f"{release} was rejected" + (f", and is on {holders}" if holders else "")
     if failing := groups.names_where(snapshot, fails_with, release):
         return f"{release} fails on {groups.join_members(snapshot, failing)}"
     if groups.names_where(snapshot, _is_too_new, release, record.acting):

@@ -51,7 +51,7 @@ class Evidence(Struct, frozen=True):
     Attributes:
         answering: The nodes that answer gossip.
         lost_at_ms: Since when gossip has had no answer from each node that it misses.
-        failed: Those of them that gossip has given up.
+        failed: Those of them that gossip has declared dead.
         store_works: Whether the store is recording check-ins.
         store_since_ms: Since when that is known. The store itself may have caused earlier silence.
     """

@@ -101,7 +101,7 @@ class DecisionKind(Described):
     CLOCK_STEPPED = "clock stepped", "The store's clock was set, and the waits were moved with it."
     FORMED = "formed", "The cluster has chosen its first acting version."
     HOLD_ENDED = "hold ended", "The time of a hold is over, or an aborted release is gone."
-    RAISE_HELD = "raise held", "The acting version must not rise to a release that was given up."
+    RAISE_HELD = "raise held", "The acting version must not rise to a rejected release."
     BEGAN = "upgrade began", "A member has a newer version than the cluster acts at."
     WITHDRAWN = "upgrade withdrawn", "No member has the newer version any longer."
     BAKE_BEGAN = (
@@ -114,7 +114,7 @@ class DecisionKind(Described):
     AWAITING = "awaiting", "The raise waits for stopped nodes that are expected back."
     AWAITED = "awaited", "No stopped node is expected back any longer."
     FLOOR = "floor", "Older nodes are no longer admitted, because the acting version will rise."
-    FLOOR_WITHDRAWN = "floor withdrawn", "The raise was given up, for example because of a hold."
+    FLOOR_WITHDRAWN = "floor withdrawn", "The raise was withdrawn, for example because of a hold."
     PROBATION = (
         "probation",
         "The provisional behaviour of the next version has begun, and can be taken back.",

@@ -14,5 +14,5 @@ The simulator has a few terms of its own:
   draw would change what that seed does, so new features draw from generators of their own.
 - A release is usually given as an index into `World.versions`.
 
-Names such as S7 and R18 are the invariants and rules in the guide's guarantees.md.
+Names such as S7 and R18 are the invariants and rules in the guide's rules.md.
 """

@@ -5,7 +5,7 @@ a stored value is changed, and the value is upgraded again. If the result stays 
 format cannot tell the two values apart. That may be intended, and the changed value may never occur
 in practice, so a finding is a warning and not a failure.
 
-The way back needs no changed values, because every format has an `upgrade` for the return trip.
+A conversion back needs no changed values, because every format has an `upgrade` for the return.
 """
 
 from __future__ import annotations

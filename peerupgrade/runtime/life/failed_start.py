@@ -25,7 +25,7 @@ def stuck_verification(
     """Return an error if a restarted store will not admit a node until an operator acts, or None.
 
     After a restart, the store waits until each member has either checked it for lost writes, or
-    lost its lease. A dead member without a lease therefore keeps out the releases that are not in
+    lost its lease. A dead member without a lease therefore blocks the releases that are not in
     use (R74). `config` is that of the node that waits to be admitted.
     """
     if snapshot.now_ms < snapshot.quarantine_ends_ms + JOINS_MS:

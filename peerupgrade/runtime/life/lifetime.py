@@ -374,7 +374,7 @@ class Lifetime:
         )
 
     async def stop(self, *, leave: bool | None = None, has_failed: bool = False) -> None:
-        """Stop in order, as `Node.stop` describes. `has_failed` says that the program crashed."""
+        """Stop gracefully, as `Node.stop` describes. `has_failed` says that the program crashed."""
         connected, settings = self.connected, self._declared.effective_settings
         if connected is None or not self._advance(Trigger.STOP):
             return

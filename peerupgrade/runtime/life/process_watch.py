@@ -61,7 +61,7 @@ class ProcessWatch:
 
     @property
     def has_failed(self) -> bool:
-        """True if an end of the process at this moment is a crash, however orderly it is."""
+        """True if an end of the process at this moment is a crash, however graceful it is."""
         answers = self._declared.answers
         if self._report().failed > 0 or self._startup.is_pending or is_exiting_with_error():
             return True

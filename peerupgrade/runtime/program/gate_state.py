@@ -52,7 +52,7 @@ class GateState(Struct, frozen=True):
 
 
 NOT_STARTED = GateState()
-STOPPING = "it is stopping"  # the reason during an orderly stop
+STOPPING = "it is stopping"  # the reason during a graceful stop
 
 
 def gate_state_of(membership: Membership) -> GateState:

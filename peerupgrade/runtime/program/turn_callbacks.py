@@ -248,7 +248,7 @@ class TurnCallbacks:
             is_done = await call_step(callbacks.is_done, context)
             if work.step is TurnStep.INSTALL and isinstance(callbacks.is_done, SharedCheck):
                 installed = work.before
-                with suppress(PeerUpgradeError):  # half a release may have no readable version
+                with suppress(PeerUpgradeError):  # a partial install may have no readable version
                     installed = await self._installed_now()
                 is_done = weigh_answer(work, installed, self.endings.read(work), answer=is_done)
         else:

@@ -1,6 +1,6 @@
 """Checks the invariants after every event of a simulation.
 
-Names such as S7 and R18 are the invariants and rules in the guide's guarantees.md.
+Names such as S7 and R18 are the invariants and rules in the guide's rules.md.
 
 Theory of operation: the world reports every event to `Checker.observe`. The checker remembers what
 the nodes and the store may have forgotten, and passes those facts to the functions in

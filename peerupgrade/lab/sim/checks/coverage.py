@@ -144,7 +144,7 @@ INVARIANTS: Mapping[str, str] = {
         " in spite of `--on-unhealthy all`; or a working release does not get through."
     ),
     "S50 a successful wait is true": (
-        "`--wait` exits with 0, and a node runs half a release, or has not switched although"
+        "`--wait` exits with 0, and a node runs a partial install, or has not switched although"
         " nobody holds the version."
     ),
     "S51 unproven releases do not pass": (
@@ -152,11 +152,12 @@ INVARIANTS: Mapping[str, str] = {
         " crashing, does not start or answers only errors; or the previous release cannot return."
     ),
     "S52 good releases pass": (
-        "A working release does not pass its bake time, although its containers end only in order."
+        "A working release does not pass its bake time, although its containers only stop"
+        " gracefully."
     ),
     "S53 a rollback leads to the last good release": (
         "A rollback leaves a member that was not skipped with another release than the last good"
-        " one, or a step installs a release that was given up and that no operator has named since."
+        " one, or a step installs a release that was rejected and that no operator has named since."
     ),
     "S54 a rollback ends by itself": (
         "A rollback stalls, as when the release has broken what all nodes share, or restarts more"
@@ -195,8 +196,8 @@ INVARIANTS: Mapping[str, str] = {
         " store, another host serves with its release, or it was only restarted."
     ),
     "S63 the way back breaks no host": (
-        "The way back breaks a host that worked, or serves half a release; or, with nobody to help,"
-        " it does not end with every living host serving."
+        "A rollback breaks a host that worked, or serves a partial install; or, with nobody to"
+        " help, it does not end with every living host serving."
     ),
     "S64 advice is accepted": "A command that a blocker or a refusal advises is refused.",
     "S65 advice leads to an end": (
@@ -204,7 +205,7 @@ INVARIANTS: Mapping[str, str] = {
         " every living host."
     ),
     "S66 advice does no harm": (
-        "Advice puts a release that is failing or was given up on a host that has worked, or takes"
+        "Advice puts a release that is failing or was rejected on a host that has worked, or takes"
         " down the last host that serves."
     ),
     "S67 a calm screen is true": (

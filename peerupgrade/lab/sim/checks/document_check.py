@@ -1,7 +1,7 @@
 """Checks that shared data stays readable, is converted once and in time, and loses no write.
 
 The checks look at the documents themselves, not at the store's counters. The invariants are S6, S9
-and S11 in the guide's guarantees.md.
+and S11 in the guide's rules.md.
 """
 
 from __future__ import annotations

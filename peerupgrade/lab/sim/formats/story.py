@@ -138,7 +138,9 @@ class FormatStory:
             store.replicate()  # without a replica, this is the backup that a crash returns to
         command = StartDowngrade if installs else RequestDowngrade
         refusal = self.order(command(version, OPERATOR, converts_back=True))
-        require(f"S72: the way back is refused: {refusal}" if refusal and is_possible else None)
+        require(
+            f"S72: the conversion back is refused: {refusal}" if refusal and is_possible else None
+        )
         if refusal:
             return False
         self._coverage.note("S72")

@@ -96,7 +96,7 @@ class Ledger:
     ) -> None:
         installs = f"{machine.name} installs {world.versions[release]}"
         if release in self.rejected:
-            require(f"S53: {installs}, which was given up")
+            require(f"S53: {installs}, which was rejected")
         # A skipped node replaces a partial install by its previous release, even an outdated one
         # (R66).
         if not is_undoing and release not in (self.named, self.last_good(world)):

@@ -117,7 +117,7 @@ class Programs(ProgramRunner):
     def launch(self, machine: Machine, crashed_s: float = inf) -> None:
         """Start the release on a machine's disk in place of the one that runs."""
         if machine.name in self.partly_installed:
-            require(f"S63: {machine.name} starts half a release")
+            require(f"S63: {machine.name} starts a partly installed release")
         flaw, now_s = self.flaw_on(machine), self.world.agenda.now_s
         process = Process(machine.version, flaw, now_s, machine.pid, crashed_s)
         self._processes[machine.name] = process

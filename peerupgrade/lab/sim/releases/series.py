@@ -316,7 +316,7 @@ class Series(Fleet):
         world, good = self.world, self._ledger.last_good(self.world)
         version = world.versions[good]
         if good in self._ledger.rejected:
-            require(f"S53: the cluster acts at {version}, which was given up")
+            require(f"S53: the cluster acts at {version}, which was rejected")
         for machine in self._machines:
             if machine.version != good and machine.name not in self._skipped:
                 has = world.versions[machine.version]

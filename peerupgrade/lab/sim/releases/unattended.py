@@ -85,9 +85,9 @@ class Unattended(Script):
         self._roll_back()
         self._inject_mishap(rng.choice(self._machines))
         self._run_until(self._has_ended_or_paused, _WATCHED_S)
-        self._expect(self._is_rolled_back, "the way back leaves a living host behind", "S63")
+        self._expect(self._is_rolled_back, "the rollback leaves a living host behind", "S63")
         if self._kind is not RollbackKind.DOWNGRADE and self._record.acting != world.versions[OLD]:
-            require("S63: the version has risen on the way back")
+            require("S63: the version has risen during the rollback")
 
     def _roll_back(self) -> None:
         match self._kind:
