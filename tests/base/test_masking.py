@@ -249,7 +249,7 @@ def the_note_that_the_store_is_down():
 def the_errors_of_an_sql_database():
     engine = sa.create_engine("sqlite://")
     sql = database.SqlDatabase(MagicMock(), engine, MagicMock(), "")
-    return sql._explained(OSError(TEXT)), sql._explained(ConfigError("no login", hint=TEXT))
+    return sql._full_error(OSError(TEXT)), sql._full_error(ConfigError("no login", hint=TEXT))
 
 
 @case(post_deploy)
