@@ -49,7 +49,7 @@ def _passes(error: BaseException, *, may_exit: bool) -> bool:
         case KeyboardInterrupt():
             return is_main
         case SystemExit():
-            return is_main and (may_exit or _is_from_signal(error))
+            return is_main and (may_exit or is_from_signal(error))
         case StopIteration():  # a future cannot hold it
             return False
         case _:
@@ -64,8 +64,10 @@ def _is_task_cancelled() -> bool:
     return task is not None and task.cancelling() > 0
 
 
-def _is_from_signal(error: SystemExit) -> bool:
-    """Return True if a signal handler has raised the error, in the middle of the callback."""
+def is_from_signal(error: BaseException | None) -> bool:
+    """Return True if a signal handler has raised the error to end the process."""
+    if not isinstance(error, SystemExit):
+        return isinstance(error, KeyboardInterrupt)
     handlers = [signal.getsignal(number) for number in signal.valid_signals()]
     codes = [getattr(getattr(handler, "func", handler), "__code__", None) for handler in handlers]
     return any(frame.f_code in codes for frame, _ in traceback.walk_tb(error.__traceback__))

@@ -50,11 +50,14 @@ async def waiting(then=stop_me):
 def signal_between_tasks():
     asyncio.get_running_loop().call_soon(signal.raise_signal, 15)
 
-def signal_in_a_task_of_the_node():
+def in_a_task_of_the_node(function):
     from peerupgrade.runtime.node import internals_of
-    async def interrupted():
-        signal.raise_signal(15)
-    internals_of(node).connected.driver.spawn(interrupted())
+    async def call():
+        function()
+    internals_of(node).connected.driver.spawn(call())
+
+def signal_in_a_task_of_the_node():
+    in_a_task_of_the_node(lambda: signal.raise_signal(15))
 
 def ended_by(handler, send):
     signal.signal(15, handler)
@@ -155,6 +158,7 @@ async def after_end(witness, directory, code, status, settings):
         ("ended_by(exits, signal_between_tasks)", 0, {}, True),
         ("ended_by(exits, signal_in_a_task_of_the_node)", 0, {}, True),
         ("ended_by(signal.default_int_handler, signal_in_a_task_of_the_node)", -2, {}, True),
+        ("asyncio.run(waiting(lambda: in_a_task_of_the_node(sys.exit)))", 0, {}, False),
         ("start()", 0, {}, True),
         ("asyncio.run(in_block(OSError()))", 1, {}, True),
         ("asyncio.run(in_anyio_group())", 0, {}, True),

@@ -14,13 +14,16 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeAlias
 
+from peerupgrade.base.boundary import is_from_signal
+
 _Work: TypeAlias = Coroutine[Any, Any, None]
 
 AGAIN_S = 1.0  # most programs that cancel all tasks have stopped their node by then
 
 
 def _was_interrupted(task: asyncio.Task[None]) -> bool:
-    return task.cancelled() or isinstance(task.exception(), SystemExit | KeyboardInterrupt)
+    # A callback that calls `sys.exit` itself has failed, and its node must stay a member.
+    return task.cancelled() or is_from_signal(task.exception())
 
 
 class Kept:
