@@ -38,7 +38,9 @@ def test_real_nodes_print_the_transcript(tmp_path_factory):
 
 def test_the_figures_are_those_of_the_benchmarks():
     text = " ".join(PAGES["README"].read_text().split())
-    told = re.search(r"switched (\d+) ms .* in ([\d.]+) of the time .* that time is ([\d.]+),", text)
+    told = re.search(
+        r"switched (\d+) ms .* in ([\d.]+) of the time .* that time is ([\d.]+),", text
+    )
     row = r"(?m)^\| (.*) \| switched \| ([\d,]+) \(.* \| ([\d.]+) \([^|]*\|$"
     section = PAGES["benchmarks"].read_text().partition("### Instructions")[0]
     measured = {case: figures for case, *figures in re.findall(row, section)}
