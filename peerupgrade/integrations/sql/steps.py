@@ -226,19 +226,12 @@ class Steps:
             return
         inspector = sa.inspect(self._connection)
         for name in sorted(own.lost):
-            for column in (
-                inspector.get_columns(name.table) if inspector.has_table(name.table) else ()
-            ):
-                if (
-                    column["name"] == name.column
-                    and not column["nullable"]
-                    and not column["default"]
-                ):
-                    log.warning(
-                        "%s stays NOT NULL until then, so a release that no longer writes it cannot"
-                        " insert rows. Use remove_column with a default instead.",
-                        name,
-                    )
+            if name.column and name in _required_columns(inspector, name.table):
+                log.warning(
+                    "%s stays NOT NULL until then, so a release that no longer writes it cannot"
+                    " insert rows. Use remove_column with a default instead.",
+                    name,
+                )
 
     def fill(self) -> None:
         """Fill new columns at the end of an upgrade, unless that would keep their tables locked."""
@@ -321,6 +314,23 @@ class Steps:
             reverting.validate_foreign_keys(
                 self._context, work.statements(self._connection, change)
             )
+
+
+def _required_columns(inspector: sa.Inspector, table: str) -> set[Name]:
+    """Return the columns for which an insert must give a value.
+
+    `table` comes from a footprint, so it is in lower case and may begin with a schema. The database
+    would not find it by that name.
+    """
+    schemas = inspector.get_schema_names() if "." in table else []
+    return {
+        Name.of(found, column["name"], schema)
+        for schema in (None, *(one for one in schemas if table.startswith(f"{one.lower()}.")))
+        for found in inspector.get_table_names(schema)
+        if Name.of(found, schema=schema).table == table
+        for column in inspector.get_columns(found, schema)
+        if not column["nullable"] and not column["default"]
+    }
 
 
 def _may_have_backfills(expansion: Script) -> bool:

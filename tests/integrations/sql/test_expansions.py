@@ -184,6 +184,19 @@ def test_the_parent_of_a_removed_foreign_key_can_be_deleted(project, action, def
 
 
 @postgresql
+def test_a_downgrade_after_the_drop_says_how_to_restore_a_foreign_key(project, caplog):
+    keys = "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE contype = 'f'"
+    project.sql("CREATE TABLE bank (id int PRIMARY KEY); INSERT INTO bank VALUES (7)")
+    project.begin("integer REFERENCES bank ON DELETE CASCADE")
+    before = project.sql(keys)
+    project.change("remove_column('account', 'euros')")
+    project.finish()
+    project.alembic("downgrade", "first")
+    project.sql(re.search("without its foreign key.*run: (.*)", caplog.text)[1])
+    assert project.sql(keys) == before
+
+
+@postgresql
 def test_a_column_may_be_named_like_its_table(project):
     project.begin(
         "integer",

@@ -131,6 +131,24 @@ def test_a_contraction_of_a_required_column_gets_a_warning(project, caplog):
     assert "account.euros stays NOT NULL" in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("dialect", "table", "column", "named"),
+    [
+        ("sqlite", "Bill", "Total", "bill.total"),
+        ("postgresql", '"Bill"', '"Total"', "bill.total"),
+        ("postgresql", "sales.bill", "total", "sales.bill.total"),
+    ],
+)
+def test_a_required_column_is_found_by_any_name(project, table, column, named, caplog):
+    schema = ["CREATE SCHEMA sales"] * ("." in table)
+    project.begin("integer", *schema, f"CREATE TABLE {table} (id int, {column} int NOT NULL)")
+    project.add("drop", f"ALTER TABLE {table} DROP {column}", contract="2.0")
+    project.upgrade()
+    if schema:  # other tests share the server
+        project.sql("DROP SCHEMA sales CASCADE")
+    assert f"{named} stays NOT NULL" in caplog.text
+
+
 def test_a_retired_name_is_told_from_a_misspelt_one(project):
     def load(*changes):
         Schema(Node(Settings(standalone=True, changes=changes)), project.url, project.directory)

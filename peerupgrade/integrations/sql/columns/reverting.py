@@ -140,3 +140,11 @@ def _add_again(sql: Statements) -> None:
     clauses = " NOT NULL" * before.is_required + (f" DEFAULT ({default})" if default else "")
     sql.lock()
     sql.run(f"ALTER TABLE {sql.table} ADD COLUMN {sql.old} {before.type}{clauses}")
+    # Adding the keys here could fail the downgrade or the inserts of a running release, because the
+    # column has only its default, which need not be the key of any parent.
+    for key in before.foreign_keys:
+        log.warning(
+            "%s is back without its foreign key. Once it has its values, run: ALTER TABLE %s ADD"
+            " CONSTRAINT %s %s",
+            *(sql.change.old_name, sql.table, quoted(key.name), key.definition),
+        )
