@@ -16,7 +16,8 @@ from peerupgrade.testing import Cluster, VirtualTimeLoop
 from tests.support.waiting import WAIT_S
 
 PROGRAM = """
-import asyncio, concurrent.futures, ctypes, multiprocessing, os, signal, sys, time, peerupgrade
+import asyncio, concurrent.futures, ctypes, logging, multiprocessing, os, signal, sys, time
+import peerupgrade
 settings = peerupgrade.Settings(store=sys.argv[1], changes=[], **eval(sys.argv[3]))
 node = peerupgrade.Node(settings)
 
@@ -58,6 +59,19 @@ def in_a_task_of_the_node(function):
 
 def signal_in_a_task_of_the_node():
     in_a_task_of_the_node(lambda: signal.raise_signal(15))
+
+def signal_in_a_master_job():
+    @node.while_master
+    async def sweep(epoch):
+        signal.raise_signal(15)
+    logging.basicConfig(filename="errors.log", level=logging.ERROR)
+
+async def until_the_loop_gets_a_signal():
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    async with node:
+        stop_me()
+        await stop.wait()
 
 def ended_by(handler, send):
     signal.signal(15, handler)
@@ -159,6 +173,7 @@ async def after_end(witness, directory, code, status, settings):
         ("ended_by(exits, signal_in_a_task_of_the_node)", 0, {}, True),
         ("ended_by(signal.default_int_handler, signal_in_a_task_of_the_node)", -2, {}, True),
         ("asyncio.run(waiting(lambda: in_a_task_of_the_node(sys.exit)))", 0, {}, False),
+        ("asyncio.run(until_the_loop_gets_a_signal())", 0, {}, True),
         ("start()", 0, {}, True),
         ("asyncio.run(in_block(OSError()))", 1, {}, True),
         ("asyncio.run(in_anyio_group())", 0, {}, True),
@@ -177,6 +192,14 @@ async def test_the_ends_of_a_named_node(witness, tmp_path, code, status, setting
     snapshot = await after_end(witness, tmp_path, code, status, NAMED | settings)
     assert ("a" not in snapshot.members) == leaves
     assert [node.id for node in snapshot.stopped] == ["a"] * leaves
+
+
+@pytest.mark.asyncio
+async def test_a_signal_that_ends_the_program_in_a_master_job_is_no_failure(witness, tmp_path):
+    code = "ended_by(exits, signal_in_a_master_job)"
+    snapshot = await after_end(witness, tmp_path, code, 0, NAMED)
+    assert "a" not in snapshot.members
+    assert (tmp_path / "errors.log").read_text() == ""
 
 
 @pytest.mark.asyncio

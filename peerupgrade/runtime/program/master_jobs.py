@@ -16,6 +16,7 @@ from peerupgrade.core.messages.inputs import Input, MasterJobEnded, MasterJobExi
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.program.calling import call, check_callback
 from peerupgrade.runtime.program.guards import current_operation
+from peerupgrade.runtime.program.tasks import was_interrupted
 
 MasterJob: TypeAlias = Callable[[int], Awaitable[Any]]
 
@@ -116,7 +117,8 @@ class MasterJobRunner:
         del self._tasks[name]
         if timer := self._timers.pop(name, None):
             timer.cancel()
-        error = None if task.cancelled() else task.exception()
+        is_interrupted = was_interrupted(task)
+        error = None if is_interrupted else task.exception()
         if error is not None:
             self._jobs().on_error(error)
         if name not in self._wanted:
@@ -129,7 +131,7 @@ class MasterJobRunner:
         if error is not None:
             failed = "The master job %r has failed, and will run again in %.0f s."
             _log.error(failed, name, pause_s, exc_info=error)
-        elif task.cancelled():  # some programs cancel all tasks
+        elif is_interrupted:  # some programs cancel all tasks, and go on
             error = asyncio.CancelledError("the program has cancelled the job's task")
         elif self._is_upgrading():
             _log.warning(

@@ -21,7 +21,8 @@ _Work: TypeAlias = Coroutine[Any, Any, None]
 AGAIN_S = 1.0  # most programs that cancel all tasks have stopped their node by then
 
 
-def _was_interrupted(task: asyncio.Task[None]) -> bool:
+def was_interrupted(task: asyncio.Task[None]) -> bool:
+    """Return True if a task that has ended was cancelled, or was ended by a signal handler."""
     # A callback that calls `sys.exit` itself has failed, and its node must stay a member.
     return task.cancelled() or is_from_signal(task.exception())
 
@@ -42,7 +43,7 @@ class Kept:
     async def wait(self) -> None:
         """Wait until the work is completed, or is no longer wanted."""
         await asyncio.wait([self._task])
-        while _was_interrupted(self._task) and self._is_wanted and not self._tasks.is_closed:
+        while was_interrupted(self._task) and self._is_wanted and not self._tasks.is_closed:
             await asyncio.sleep(AGAIN_S)
             await asyncio.wait([self._task])
 
@@ -78,7 +79,7 @@ class Tasks:
 
     def _ended(self, if_cancelled: Callable[[], None] | None, task: asyncio.Task[None]) -> None:
         self._running.discard(task)
-        if _was_interrupted(task):
+        if was_interrupted(task):
             if if_cancelled is not None and not self.is_closed:
                 if_cancelled()
         elif (error := task.exception()) is not None:
