@@ -498,7 +498,7 @@ class _Change:
     """One write or deletion in a batch, before its value is encoded.
 
     Attributes:
-        first_attempt: What was first made of a value that could not be copied. The program's
+        first_attempt: What was first made of a value that was not copied whole. The program's
             functions may have changed that value, so further attempts start from this document.
             The result is the same as if the first attempt had been stored and then converted.
     """

@@ -14,6 +14,10 @@ error. So this module makes its own copies, by three rules:
 - A value with a resource, such as a file, a generator or a connection, allows no trial, because the
   trial could use the resource up. Only its containers are copied, and the caller is told that the
   rest was exposed.
+
+A write that needs no conversion is treated like the last case. Its only function is `encode`, which
+runs for every write, also without an upgrade. A trial would multiply its cost, and programs rely on
+what it does to their objects, such as giving them an id.
 """
 
 from __future__ import annotations
@@ -61,19 +65,23 @@ def encode_copy(encode: Callable[[Any], bytes], value: Any) -> Encoded:
     trial = _Copier()
     try:
         copied = trial.copy(value)
-    except Exception:  # noqa: BLE001 - a class may refuse its copy with any error
-        with suppress(Exception):
-            value = _ContainerCopier().copy(value)  # mutant: partial copy
+    except Exception:  # noqa: BLE001, S110 - a class may refuse its copy with any error
+        pass  # not encoded here, or the program's own errors would be chained to this one
     else:
         return _encode_after_trial(encode, value, trial, copied)
+    return encode_once(encode, value)
+
+
+def encode_once(encode: Callable[[Any], bytes], value: Any) -> Encoded:
+    """Call `encode` with copies of the containers of `value`, and with its other objects."""
+    with suppress(Exception):
+        value = _ContainerCopier().copy(value)  # mutant: partial copy
     return Encoded(encode(value), was_exposed=True)
 
 
 def _encode_after_trial(
     encode: Callable[[Any], bytes], value: Any, trial: _Copier, copied: Any
 ) -> Encoded:
-    # A record that cannot be hashed is no constant, so a flat dataclass needs only one call.
-    exempt = set() if isinstance(value, Hashable) else {id(value)}
     try:
         payload = encode(copied)
     except Exception:
@@ -83,7 +91,7 @@ def _encode_after_trial(
         was_exposed = True  # the trial has not shown all that the function changes
     else:
         unchanged, was_exposed = trial.unchanged_objects(), False
-        if unchanged <= exempt:  # mutant: kept identity
+        if not unchanged:  # mutant: kept identity
             return Encoded(payload)
     return Encoded(encode(_Copier(shared=unchanged).copy(value)), was_exposed)
 

@@ -25,7 +25,7 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, DataError
 from peerupgrade.runtime.collections import types
-from peerupgrade.runtime.collections.copies import Encoded, encode_copy
+from peerupgrade.runtime.collections.copies import Encoded, encode_copy, encode_once
 
 Codec: TypeAlias = Callable[[Any], Any]
 
@@ -136,10 +136,12 @@ class Formats:
         begin = len(self._formats) - 1 if given is None else self._index(given)
         end = self._index(wanted)
         encode = partial(self._convert_and_encode, self._conversions(begin, end), end)
+        if begin != end:  # mutant: copied value
+            return encode_copy(encode, value)
         # Without a function of the program, nothing could change the value.
-        if begin == end and self._formats[end].encode is _unchanged:  # mutant: copied value
+        if self._formats[end].encode is _unchanged:
             return Encoded(encode(value))
-        return encode_copy(encode, value)
+        return encode_once(encode, value)
 
     def recode(self, document: StoredDocument, wanted: str) -> bytes:
         """Return a document's payload in an older or a newer format. It fails as `encode` does."""

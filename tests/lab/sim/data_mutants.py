@@ -193,7 +193,7 @@ DATA_MUTANTS = [
     Mutant("failed codec", "a failed conversion empties its record", "''", part="error"),
     Mutant("lossy downgrade", "a rehearsal misses a changed value", "True"),
     Mutant("unkept field", "a rehearsal misses a lost field"),
-    Mutant("copied value", "a conversion changes the caller's value", "True"),
+    Mutant("copied value", "a conversion changes the caller's value", "False"),
     Mutant("partial copy", "one resource exposes the whole value"),
     Mutant("changed copy", "a conversion changes the caller's object", "False"),
     Mutant("kept identity", "a conversion does not recognise a constant", "True"),

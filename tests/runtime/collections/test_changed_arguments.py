@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import itertools
 import threading
 from collections import OrderedDict, deque
 from dataclasses import dataclass
@@ -25,6 +26,11 @@ class Plain:
 
 @dataclass(frozen=True, slots=True)
 class Slotted:
+    content: object
+
+
+@dataclass
+class Unhashable:
     content: object
 
 
@@ -114,6 +120,10 @@ def encoded(encode, value):
     return types.decode(formats_with(encode).encode(value, None, "2.0"))
 
 
+def converted(downgrade, value):
+    return types.decode(formats_with(downgrade=downgrade).encode(value, None, "1.0"))
+
+
 @pytest.mark.parametrize("shape", PROTECTED)
 async def test_the_caller_keeps_its_value(cluster, shape):
     prices, (wrap, unwrap) = await mixed_prices(cluster, shape), SHAPES[shape]
@@ -168,6 +178,31 @@ def test_upgrade_and_encode_get_a_copy_too():
     assert price == {"amount": 5}
 
 
+def test_without_a_conversion_encode_is_called_once_with_the_object_itself():
+    numbers = itertools.count(1)
+
+    def encode(invoice):
+        invoice.content = next(numbers)
+        return invoice.content
+
+    invoice = Plain([Plain("milk")])
+    assert encoded(encode, invoice) == invoice.content == 1
+    assert encoded(lambda _: next(numbers), Plain(Plain("milk"))) == 2
+
+
+async def test_a_repeated_write_does_not_encode_a_changed_object_again(cluster):
+    prices = (await cluster.start("a", "1.0")).collection("prices")
+    prices.format("1.0", encode=lambda price: to_cents(price.content))
+    await prices.put("k", Plain({"amount": 1}))
+    batch = prices.batch()
+    batch.put("k", Plain({"amount": 5}), expect=0)
+    with pytest.raises(ConflictError):
+        await batch.commit()
+    await prices.delete("k")
+    await batch.commit()
+    assert (await prices.get("k")).value == {"amount": 500}
+
+
 def test_a_rehearsal_blames_only_the_field_that_is_lost():
     def downgrade(note):
         del note["colour"]
@@ -180,15 +215,16 @@ def test_a_rehearsal_blames_only_the_field_that_is_lost():
 
 def test_a_part_that_occurs_twice_is_converted_once_in_each_place():
     twice = [{"amount": 5}] * 2
-    assert encoded(lambda prices: [*map(to_cents, prices)], twice) == [{"amount": 500}] * 2
+    assert converted(lambda prices: [*map(to_cents, prices)], twice) == [{"amount": 500}] * 2
 
 
-@pytest.mark.parametrize("euro", [object(), Plain("euro"), Slotted("euro")])
+@pytest.mark.parametrize("euro", [object(), Plain("euro"), Slotted("euro"), Unhashable("euro")])
 def test_a_constant_keeps_its_identity(euro):
     assert encoded(lambda currency: currency is euro, euro)
-    assert encoded(lambda price: {euro: "EUR"}[price.pop()], [euro]) == "EUR"
+    assert converted(lambda currency: currency is euro, euro)
+    assert converted(lambda price: {id(euro): "EUR"}[id(price.pop())], [euro]) == "EUR"
     price = Plain(euro)
-    assert encoded(lambda price: vars(price).pop("content") is euro, price)
+    assert converted(lambda price: vars(price).pop("content") is euro, price)
     assert price.content is euro
 
 
@@ -197,7 +233,7 @@ def test_reading_a_cached_property_does_not_change_a_constant():
         code = cached_property(lambda _: "EUR")
 
     euro = Currency()
-    assert encoded(lambda currency: [currency.code, currency is euro], euro) == ["EUR", True]
+    assert converted(lambda currency: [currency.code, currency is euro], euro) == ["EUR", True]
 
 
 def test_a_resource_is_neither_used_twice_nor_closed():
@@ -207,9 +243,9 @@ def test_a_resource_is_neither_used_twice_nor_closed():
         def __del__(self):
             closed.append(True)
 
-    assert encoded(lambda value: list(value.content), Plain(resource())) == [0, 1, 2]
+    assert converted(lambda value: list(value.content), Plain(resource())) == [0, 1, 2]
     file = File()
-    encoded(len, [file])
+    converted(len, [file])
     gc.collect()
     assert not closed
 
@@ -221,15 +257,15 @@ def test_the_owner_of_a_container_hears_nothing_of_a_copy():
 
     lines = Tracked(["milk"])
     lines.changes = []
-    assert (encoded(list, lines), lines.changes) == (["milk"], [])
+    assert (converted(list, lines), lines.changes) == (["milk"], [])
 
 
-def test_a_value_may_contain_itself_only_if_encode_resolves_that():
+def test_a_value_may_contain_itself_only_if_the_conversion_resolves_that():
     order = Plain([])
     order.content.append(Plain({"amount": 5}, order))
-    assert encoded(lambda one: one.content.pop().extra is one, order)
+    assert converted(lambda one: one.content.pop().extra is one, order)
     assert order.content
     cycle = []
     cycle.append(cycle)
     with pytest.raises(DataError, match="contains itself"):
-        encoded(list, cycle)
+        converted(list, cycle)
