@@ -191,6 +191,24 @@ def test_the_release_that_last_worked_is_restored_if(case):
 
 
 @pytest.mark.parametrize(
+    ("other", "has_failed"),
+    [
+        (member("b", "2.0", health=BROKEN), True),
+        (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15")), True),
+        (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15", may_return=True)), False),
+        (member("b", turn_progress=back(RETURN, DRAINED, turn="3.15", before=OLD)), False),
+        (member("b", turn_progress=back(RETURN, DRAINED, turn="2.5")), False),
+        (member("b", "2.0", membership=MembershipState.STANDBY), False),
+        (WITNESS, False),
+    ],
+)
+@pytest.mark.parametrize("cause", ["", "b fails its probes"], ids=["by an operator", "automatic"])
+def test_an_operators_rollback_stands_if_the_newer_release_fails_too(cause, other, has_failed):
+    changed = decide(rollout(**PAUSED, cause=cause), GIVEN_UP, other)
+    assert (changed is None) == (has_failed and not cause)
+
+
+@pytest.mark.parametrize(
     ("work", "ends"),
     [
         (back(VERIFY, FAILED, turn="3.21"), True),
@@ -201,7 +219,8 @@ def test_the_release_that_last_worked_is_restored_if(case):
 )
 def test_the_turns_that_only_wait_end_when_a_release_is_restored(work, ends):
     turns = (GO_BACK, replace(GO_BACK, node="b", id="3.21"))
-    changed = decide(rollout(*turns, **PAUSED), STUCK, member("b", turn_progress=work))
+    automatic = rollout(*turns, **PAUSED, cause="b fails its probes")
+    changed = decide(automatic, STUCK, member("b", turn_progress=work))
     assert [(one.node, one.abandoned) for one in changed.turns] == [("b", ends), ("a", False)]
 
 

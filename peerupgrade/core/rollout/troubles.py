@@ -272,7 +272,23 @@ def _last_that_worked(
     # Bringing back a rejected release is a last resort, so it is not done while anybody serves.
     if not all(map(_is_out_of_use, living)):  # mutant: R82 serves
         return None
-    return next((member for member in living if _may_return(snapshot, member, overdue)), None)
+    last = next((member for member in living if _may_return(snapshot, member, overdue)), None)
+    if last is None or rollout.cause:  # only an automatic rollback has a cause
+        return last
+    # If both releases fail, the fault may lie with neither, but with a database that the operator
+    # is restoring. The newer release could migrate that again.
+    assert last.turn_progress is not None
+    older = last.turn_progress.version
+    both_fail = any(_fails_above(older, rollout, member) for member in living)  # mutant: R82 both
+    return None if both_fail else last
+
+
+def _fails_above(older: Version, rollout: Rollout, member: Member) -> bool:
+    """True if a release above `older` fails on a member, or did until the member's rollback."""
+    progress = member.turn_progress
+    if progress is not None and progress.is_restoring and is_work_of(rollout, progress):
+        return progress.before > older and not progress.may_return
+    return member.installed > older and fails_probes(member.health)
 
 
 def _is_out_of_use(member: Member) -> bool:

@@ -203,6 +203,7 @@ MUTANTS = [
     Mutant("R40 undo", "a rollback leaves a node with the rejected release that it had", "True"),
     Mutant("R40 undone", "a failed undoing pauses the rollback that replaces it", "turn"),
     Mutant("R82 serves", "a rejected release returns although a node serves", "False"),
+    Mutant("R82 both", "an operator's rollback is undone although both releases fail", "False"),
     Mutant("R82 failed", "a release returns that had failed on the node", part="may_return"),
     Mutant("R83", "a node stays in its turn for as long as the store is down", "False"),
     Mutant("R83 early", "a drained node waits for a store that is down", "facts.progress"),

@@ -244,6 +244,21 @@ def test_nor_after_an_operator_has_paused():
     assert story.ran(INSTALL, NEW) == [first]
 
 
+@pytest.mark.parametrize("is_complete", [False, True], ids=["in the bake", "after the upgrade"])
+def test_nor_while_an_operator_who_rolls_back_restores_the_database(is_complete):
+    story = Story(nodes=2, step_s=600.0)
+    story.start(bake_ms=0 if is_complete else HOUR_MS)
+    assert story.until(lambda: story.serve(NEW))
+    story.wait(30.0)
+    story.order(StartDowngrade(story.world.versions[OLD], OPERATOR))
+    story.at(INSTALL, OLD)
+    story.world.programs.broken_s.update(dict.fromkeys((OLD, NEW), story.world.agenda.now_s))
+    story.wait(200.0)
+    story.world.programs.broken_s.clear()
+    assert story.until(lambda: story.serve(OLD))
+    assert len(story.ran(INSTALL, NEW)) == 2
+
+
 @pytest.mark.parametrize("flaw", [Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.HANGS_LATER])
 def test_nor_if_it_had_failed_there(flaw):
     story = Story(nodes=1)
