@@ -77,7 +77,7 @@ def test_obstacles_have_remedies(run, node):
     node.knows(collections={"notes": CollectionView({"2.0": 3})})
     code, out, _ = run("rollback", "1.0", "--yes")
     assert (code, node.asked) == (ExitCode.NOT_SETTLED, [])
-    assert "to 1.0: no-go: 1 below" in out
+    assert "to 1.0: no-go: 1 obstacle below" in out
     assert "-> upgrade to a version that fixes 2.0 instead" in out
 
 
@@ -139,6 +139,21 @@ def test_a_repetition_succeeds_after_a_rollback_that_the_rollout_has_decided(run
     assert run("rollback", "2.0", "--yes", "--wait")[0] == ExitCode.OK
     assert run("rollback", "2.5", "--yes", "--wait")[0] == ExitCode.NOT_SETTLED
     assert node.asked == []
+
+
+def test_the_advice_after_a_timeout_succeeds_once_the_rollback_has_ended(run, node):
+    in_rollout(node, back := replace(TO_3, rollback=True))
+    code, _, err = run("rollback", "2.0", "--yes", "--timeout", "0.01s")
+    assert code == ExitCode.NOT_SETTLED
+    advised = err.partition("to wait again: peerupgrade ")[2].split()
+    end = EndedRollout.of(back, 9, all_left_out=False)
+    node.knows(record=replace(AT_NEWEST_LEVEL, rollout_end=end), members=MEMBERS_AT_2)
+    assert (run(*advised)[0], node.asked) == (ExitCode.OK, [])
+
+
+def test_status_does_not_show_the_rejected_release_as_the_goal(run, node):
+    in_rollout(node, replace(TO_3, rollback=True))
+    assert "back from 3.0" in run("status")[1]
 
 
 def test_it_does_not_say_go_beside_a_dead_member(run, node):

@@ -495,7 +495,7 @@ async def _wait_for(
         target.printed_json(client)
         awaited = rollout_progress.timeout_text(upgrade) if answers else "no node answers"
         print_message(f"the time of --timeout is over, and {awaited}")
-        print_message("to wait again: peerupgrade upgrade status --wait")
+        print_message(f"to wait again: peerupgrade {_command_that_waits(goal, upgrade)} --wait")
         return ExitCode.NOT_SETTLED
     if goal.rollout_id and not verdict.failure:
         print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
@@ -507,6 +507,13 @@ async def _wait_for(
     elif not target.as_json:
         print_message(rollout_progress.with_failed_nodes(verdict.failure, upgrade))
     return ExitCode.NOT_SETTLED if verdict.failure else ExitCode.OK
+
+
+def _command_that_waits(goal: Goal, upgrade: Upgrade) -> str:
+    """Return the command that follows a rollout further, and judges its end by the same goal."""
+    # `upgrade status --wait` takes a completed rollback for a failure of the upgrade.
+    is_rollback = goal.rolls_back and upgrade.rollout is not None and upgrade.rollback_to
+    return f"rollback {plain(upgrade.rollback_to)}" if is_rollback else "upgrade status"
 
 
 # --- output ---------------------------------------------------------------------------------------

@@ -87,10 +87,11 @@ def timeout_text(upgrade: Upgrade) -> str:
 
 
 def goal_text(rollout: Rollout) -> str:
-    """Describe what a rollout does on every node, as "to VERSION" or "task NAME"."""
+    """Describe what a rollout does on every node, such as "to VERSION" or "task NAME"."""
     if rollout.kind.keeps_versions:
         return f"task {plain(rollout.task)}"
-    return f"to {plain(rollout.version)}"
+    # A rollback keeps the version of its rollout, which is the release that it removes.
+    return f"{'back from' if rollout.rollback else 'to'} {plain(rollout.version)}"
 
 
 def short_progress(rollout: Rollout) -> str:
