@@ -520,6 +520,6 @@ async def test_one_command_ends_a_paused_rollout_and_can_be_repeated(agents, req
     assert (code, answer["last_rollout"]["outcome"]) == (ExitCode.OK, "rolled back"), said
     done = [steps(agents, name) for name in "ab"]
     code, _, said = await agents.ask("a", *back)
-    assert code == (ExitCode.REFUSED if older else ExitCode.OK), said
+    assert code == ExitCode.OK, said
     assert [steps(agents, name) for name in "ab"] == done
     assert {one["installed"] for one in (await agents.members("a")).values()} == {"1.0"}

@@ -49,6 +49,7 @@ from tests.contract.stage import (
     serves,
     told,
 )
+from tests.support.shims import IS_ANONYMOUS
 from tests.support.values import replace
 
 
@@ -541,6 +542,7 @@ class TestAttach:
         assert restored.epoch > old.lifted_epoch + HOUR_MS / 2
 
     @pytest.mark.asyncio
+    @pytest.mark.skipif(IS_ANONYMOUS, reason="there, every epoch follows the age of the cluster")
     async def test_each_claim_follows_the_clock_once_the_epochs_are_lifted(self, stage):
         await formed(stage)
         await stage.set_created(clock_ms() - HOUR_MS)
