@@ -159,7 +159,8 @@ class Replay:
         assert members == [one for one in served.broadcasts if isinstance(one, MemberChanged)]
         others = [one for one in served.broadcasts if not isinstance(one, MemberChanged)]
         assert _for_a(record) == _for_a(others), request
-        assert (await side.store.call(requests.ReadSnapshot())).snapshot == served.after, request
+        whole = await side.store.call(requests.ReadSnapshot(all_hooks=True))
+        assert whole.snapshot == served.after, request
         if served.history:
             history = await side.store.history(len(served.history))
             assert [_without_id(one) for one in history[::-1]] == served.history, request

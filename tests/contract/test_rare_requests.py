@@ -171,6 +171,16 @@ async def test_a_lost_downgrade_lowers_the_data_version_although_it_was_aborted(
     assert (stage.state.record.acting, stage.state.record.data) == (V2, V1)
 
 
+async def test_the_data_version_of_a_merged_record_is_not_above_its_acting_version(stage):
+    await formed(stage, V2, admit(installed=V2))
+    record = stage.state.record
+    lowered = replace(record, acting=V1, floor=V1, downgrades=1, revision=record.revision + 5)
+    assert lowered.data == V2
+    await stage.change_identity()
+    await told(stage, attach(stage, memory=lowered), Attached)
+    assert (stage.state.record.acting, stage.state.record.data) == (V1, V1)
+
+
 async def test_a_node_that_lacks_a_format_is_refused_or_put_on_standby(stage):
     await formed(stage)
     lacking = {"installed": V3, "collections": {"notes": (V2,), "new": ()}, "lacks_format": True}
