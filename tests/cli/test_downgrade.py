@@ -31,7 +31,7 @@ def test_a_plan_without_blockers_says_go(run, node):
 def test_a_plan_lists_its_blockers(run, node):
     code, out, _ = run("downgrade", "plan", "0.8")
     assert code == ExitCode.NOT_SETTLED
-    assert out.startswith("downgrade 2.0 -> 0.8: no-go: 2 obstacles below\n")
+    assert out.startswith("downgrade 2.0 -> 0.8: no-go: 2 below\n")
     assert "lowest_above_target\n" in out
     assert "-> install a version on n1 that supports 0.8" in out
     assert "80 records of 'notes' are in the format of 1.0" in " ".join(out.split())

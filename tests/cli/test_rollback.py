@@ -77,7 +77,7 @@ def test_obstacles_have_remedies(run, node):
     node.knows(collections={"notes": CollectionView({"2.0": 3})})
     code, out, _ = run("rollback", "1.0", "--yes")
     assert (code, node.asked) == (ExitCode.NOT_SETTLED, [])
-    assert "to 1.0: no-go: 1 obstacle below" in out
+    assert "to 1.0: no-go: 1 below" in out
     assert "-> upgrade to a version that fixes 2.0 instead" in out
 
 

@@ -55,7 +55,7 @@ def verdict_text(plan: DowngradePlan) -> str:
     """Return "go", or "no-go" with the number of obstacles, for the plan of a downgrade."""
     if plan.ok and plan.waits_for:
         return f"it would wait for {plain(names_in_prose(plan.waits_for))}"
-    return "go" if plan.ok else f"no-go: {counted(len(plan.obstacles), 'obstacle')} below"
+    return "go" if plan.ok else f"no-go: {len(plan.obstacles)} below"
 
 
 def print_obstacles(plan: DowngradePlan) -> None:
