@@ -61,6 +61,7 @@ def check(seed):
         (102, "a restart after a failed takeover left the service down"),
         (504, "half a release was replaced by one that was given up"),
         (6, "a stopped node was locked out by an upgrade by hand"),
+        (335, "a host was excluded while its registration was on its way, and so came back dead"),
         (62, "a node that was restarted beside a newer one was locked out"),
     ],
 )

@@ -54,6 +54,8 @@ class Fleet(Script):
         if machine.node is not None and others and min(others) <= machine.version:
             self._remove(machine, _LEAVE)
             # A node that is stopped during its turn stays a member, and must be excluded.
+            if machine.name in self.world.store.state.members:
+                self._wait(1.0)  # a registration that is still on its way would admit it again
             if member := self.world.store.state.members.get(machine.name):
                 exclude = Exclude(member.id, OPERATOR, "retired", True, member.incarnation)
                 self.world.execute(exclude, OPERATOR)
