@@ -55,7 +55,14 @@ from peerupgrade.agent.program.handover import (
     start_again,
 )
 from peerupgrade.agent.program.supervisor import Supervisor
-from peerupgrade.agent.steps import TurnSteps, load_steps, version_reader, with_commands
+from peerupgrade.agent.steps import (
+    Loaded,
+    TurnSteps,
+    load_steps,
+    may_fetch_releases,
+    version_reader,
+    with_commands,
+)
 from peerupgrade.agent.upgrading.acting_command import ActingCommand
 from peerupgrade.agent.upgrading.hook_commands import HookCommand
 from peerupgrade.agent.upgrading.install_stop import InstallStop
@@ -140,9 +147,8 @@ def _read_agent(
     version, lowest = asyncio.run(_read_at_start(read, directory, lowest))
     settings = replace(configuration.settings_with(version), lowest_supported=lowest)
     own = configuration.agent
-    turn_steps = with_commands(steps, step_commands(own), own.step_timeout_s)
     reload = Reload(configuration, partial(read_configuration, options, file))
-    return Agent(settings, own, read_versions, turn_steps, handover, manager, reload)
+    return Agent(settings, own, read_versions, steps, handover, manager, reload)
 
 
 async def _read_at_start(read: ReadInstalled, directory: Path, lowest: str) -> tuple[str, str]:
@@ -180,6 +186,7 @@ class Agent:
         settings: The settings that every node has.
         own: The settings that only agents have.
         read_versions: Reads the installed and the lowest supported version; called on every SIGHUP.
+        steps: The built-in steps that the settings name.
         handover: The state passed on by the agent that ran in this process before, if any.
         reload: Reads the settings again on SIGHUP.
 
@@ -196,11 +203,12 @@ class Agent:
         settings: Settings,
         own: AgentSettings,
         read_versions: ReadInstalled,
-        turn_steps: TurnSteps,
+        steps: Loaded,
         handover: Handover,
         manager: ServiceManager,
         reload: Reload,
     ) -> None:
+        turn_steps = with_commands(steps, step_commands(own), own.step_timeout_s)
         if settings.ephemeral and (own.run or own.task_commands):
             raise ConfigError(
                 "an ephemeral agent keeps no files, which run and task_commands need",
@@ -212,6 +220,7 @@ class Agent:
         self._own = own
         self.log_format = own.log_format
         self._turn_steps = turn_steps
+        self._may_fetch_releases = may_fetch_releases(steps, own.prepare_command)
         self._program: Supervisor | None = None
         if own.run:
             acting_file = state_directory(settings) / "acting"
@@ -406,6 +415,8 @@ class Agent:
                 turn_steps["verify"] = tell.before(verify, lambda: node.acting), is_done
         if own.catch_up:
             node.let_catch_up()
+        if not self._may_fetch_releases:
+            node.note_prepare_only_checks()
         node.notify(self._notifying)
         node.read_installed_with(self.read_versions)
         if own.label_commands:

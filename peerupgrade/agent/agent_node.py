@@ -96,6 +96,10 @@ class AgentNode(Node):
         """Let the node install the cluster's release by itself if it has missed a rollout."""
         self._internals.role.catches_up = True
 
+    def note_prepare_only_checks(self) -> None:
+        """Tell the node, before it starts, that its prepare step cannot bring a release back."""
+        self._internals.role.prepare_only_checks = True
+
     def note_install_ending(self, ending: Ending) -> None:
         """Tell the next agent how the running install step ends."""
         self._internals.application.turns.endings.note(ending)

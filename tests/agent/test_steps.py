@@ -16,7 +16,7 @@ import pytest
 
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.agent.steps import load_steps, version_reader, with_commands
+from peerupgrade.agent.steps import load_steps, may_fetch_releases, version_reader, with_commands
 from peerupgrade.agent.steps.pip import Pip
 from peerupgrade.agent.steps.systemd import Systemd
 from peerupgrade.agent.upgrading.step_commands import step_commands
@@ -126,6 +126,19 @@ async def test_all_loaded_steps_prepare(theirs):
     by_command = {"prepare": (lambda _context: "by command", None)}
     run, _ = with_commands({"a": Ready("code")}, by_command, 60.0)["prepare"]
     assert run(context("prepare")) == "by command"
+
+
+@pytest.mark.parametrize(
+    ("words", "command", "expected"),
+    [
+        ([], "", False),
+        (["systemd.unit=x"], "", False),
+        (["systemd.unit=x"], "fetch", True),
+        (["systemd.unit=x", "pip.package=x", f"pip.venv={sys.prefix}"], "", True),
+    ],
+)
+def test_a_prepare_step_that_only_checks_is_told_from_one_that_fetches(words, command, expected):
+    assert may_fetch_releases(load_steps(words), command) is expected
 
 
 def test_two_that_give_the_same_step_are_refused(theirs):

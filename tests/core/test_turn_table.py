@@ -515,6 +515,12 @@ def test_a_prepare_step_of_an_earlier_rollout_does_not_count(id_, note):
     assert saves(made).note == note
 
 
+@pytest.mark.parametrize("only_checks", [False, True])
+def test_a_second_attempt_needs_a_prepare_step_that_fetches(only_checks):
+    work = saves(node(UPGRADED, GO_BACK, "2.0", prepares=True, prepare_only_checks=only_checks))
+    assert (work.note, work.skipped_prepare) == ("", not only_checks)
+
+
 def test_a_task_has_nothing_to_prepare():
     work = saves(node(None, RESTARTS, prepares=True, oldest=OLD))
     assert (work.note, work.skipped_prepare) == ("", False)

@@ -26,6 +26,7 @@ GROUP = "peerupgrade.steps"
 PREPARE = "prepare"
 REPLACE = "replace"  # a restart that also ends the agent, so only a task needs it
 STEPS = (PREPARE, "drain", "install", "restart", "verify", "undrain")
+_CHECKING_STEPS = ("systemd", "kubernetes")  # their prepare steps only read a unit or a template
 
 Loaded: TypeAlias = Mapping[str, Any]  # name of the entry point -> object from its factory
 TurnSteps: TypeAlias = dict[str, tuple[RunStep, IsStepDone | None]]
@@ -102,6 +103,13 @@ def with_commands(loaded: Loaded, commands: TurnSteps, timeout_s: float) -> Turn
 async def _prepare_all(steps: Sequence[RunStep], context: TurnContext) -> str:
     notes = [await call_step(step, context) for step in steps]
     return "; ".join(filter(None, notes))
+
+
+def may_fetch_releases(loaded: Loaded, prepare_command: str) -> bool:
+    """True if there is a prepare step that may do more than the agent's own checks do."""
+    return bool(prepare_command) or any(
+        _has(steps, PREPARE) and name not in _CHECKING_STEPS for name, steps in loaded.items()
+    )
 
 
 def version_reader(loaded: Loaded) -> ReadVersion | None:

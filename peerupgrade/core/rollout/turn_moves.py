@@ -385,7 +385,9 @@ def _with_release(facts: Facts, progress: TurnProgress) -> TurnProgress:
         return progress  # the node has prepared in this rollout, and the master has seen the result
     if preparation.has_had(progress.version):
         # The release is most likely still on the disk, and a prepare step could delete that copy.
-        return replace(progress, skipped_prepare=True)  # mutant: R76 skip
+        # If it is gone after all, only a step that fetches it justifies a second installation.
+        may_fetch = not facts.membership.config.prepare_only_checks
+        return replace(progress, skipped_prepare=may_fetch)  # mutant: R76 skip
     # In an upgrade, the master has ordered the prepare step already. In a rollback, the node must
     # prepare now, before it leaves service for a release that it may not get.
     return _preparing(facts, progress) if progress.is_restoring else progress  # mutant: R76 wait

@@ -55,6 +55,7 @@ class Role:
         continues: Whether this agent has replaced another one in the same process.
         takes_over: Whether a new release of the program starts beside the one that serves.
         catches_up: Whether the node installs the last good release if it is too old to serve.
+        prepare_only_checks: Whether the prepare step checks the host, and fetches nothing.
         has_lasting_switches: Whether a switch to another acting version alters something that
             outlives the node, such as a database.
         supervision: How the health of a program that the node's agent runs is judged.
@@ -68,6 +69,7 @@ class Role:
     continues: bool = False
     takes_over: bool = False
     catches_up: bool = False
+    prepare_only_checks: bool = False
     has_lasting_switches: bool = False
     supervision: Supervision | None = None
     receivers: tuple[Notifying, ...] = ()
@@ -189,6 +191,7 @@ class Declaration:
             installs_by_hand=not callbacks.installs,
             restarts=callbacks.restarts,
             prepares=callbacks.prepares,
+            prepare_only_checks=role.prepare_only_checks,
             gossip=gossiping.address if gossiping else "",
             taken_gossip=settings.gossip if gossiping and not gossiping.address else "",
             loopback=loopback_id(),
