@@ -142,6 +142,10 @@ def test_a_node_confirms_only_when_older_operations_have_ended():
     bench.feed(BroadcastReceived(commit(bench.store, "2.0"))).save().switch()
     assert bench.operated[-1] == "2.0"
     assert bench.waiting(CallStore) == []
+    check_in = [one for one in bench.waiting(SetTimer) if one.timer is Timer.CHECK_IN][-1]
+    bench.feed(TimerFired(check_in.timer, check_in.token))
+    bench.feed(bench.ask())  # a report that is sent for another reason confirms nothing
+    assert bench.store.members["a"].operating == V("1.0")
     bench.settle()
     assert bench.store.members["a"].operating == V("2.0")
 

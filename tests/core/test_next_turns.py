@@ -109,6 +109,13 @@ def test_a_second_turn_waits_until_the_member_has_had_time_to_recover(turns, qui
     assert following(member("a", turn_progress=drained), member("b"), how=how) == batch
 
 
+def test_a_first_turn_comes_before_a_second_one_while_the_old_release_is_down():
+    drained = at(TurnStep.UNDRAIN, TurnState.DRAINED, skipped_prepare=True, **BACK)
+    members = member("a", turn_progress=drained, health=health()), member("b", "2.0")
+    how = rollout(excused=(), rollback=True, budget=3, turn_ended_at_ms=NOW_MS - OUTAGE_MS)
+    assert following(*members, member("c", health=health()), how=how)[0] == "b"
+
+
 def test_a_downgrade_begins_with_a_broken_member():
     members = member("a", "2.0"), member("b", "2.0", health=health())
     assert following(*members, how=rollout(version=V("1.0"), downgrade=True)) == ["b"]

@@ -95,7 +95,9 @@ def noticing_test(rule, known=""):
     if mutant in RUNTIME_MUTANTS:
         others = [[ROOT / "tests" / name for name in _OF_RUNTIME]]
         os.environ.setdefault("TESTS_WAIT_S", "20")
-    for tests in ([known] if known else [], *others):
+    # A change to a story shifts its seeds, so another case in the same file is the best next try.
+    nearest = [[known], [known.partition("::")[0]]] if known else []
+    for tests in (*nearest, *others):
         if tests and (name := _first_failure(tests)):
             return name
     return ""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.core.mastership.store_copy import StoreCopy
 from peerupgrade.core.messages.inputs import WatchPeers
 from peerupgrade.core.messages.requests import SetHold
 from peerupgrade.core.model.member import EXPECTED_BACK_MS
@@ -9,6 +10,7 @@ from peerupgrade.core.model.record import EPOCHS_BEGIN_MS
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.clock_steps import HOUR_MS, ClockSteps
 from peerupgrade.lab.sim.seed_plan import child
+from tests.core.builders import record, snapshot
 from tests.lab.sim.test_outages import NEW, Cluster
 
 EITHER_WAY = pytest.mark.parametrize("step_ms", [-HOUR_MS, HOUR_MS])
@@ -131,6 +133,12 @@ def test_later_masters_do_not_move_the_waits_for_the_same_step_again():
     cluster.run(10.0)
     assert cluster.master
     assert cluster.count("clock stepped") == 1
+
+
+@pytest.mark.parametrize(("read_ms", "has_jumped"), [(9_999, True), (11_000, False)])
+def test_a_step_back_is_noticed_although_no_lease_shows_it(read_ms, has_jumped):
+    known = StoreCopy(snapshot(record(), now_ms=10_000))
+    assert known.has_clock_jumped(1.0, snapshot(record(), now_ms=read_ms)) is has_jumped
 
 
 def test_neither_an_outage_nor_a_frozen_cluster_is_taken_for_a_step():

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from peerupgrade.core.data.migrations import may_run, missed_migrations
+from peerupgrade.core.data.migrations import may_run, missed_migrations, recorded_above
 from peerupgrade.core.explain.notifications import new_blockers
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.messages.replies import Done
@@ -23,6 +23,7 @@ from peerupgrade.lab.sim.finishing import intervene
 from peerupgrade.lab.sim.machines.kernel import WorldConfig
 from peerupgrade.lab.sim.machines.observed import StoreServed, WritesLost
 from peerupgrade.lab.sim.world import World
+from tests.core.builders import V, record
 from tests.lab.sim.test_outages import NEW, NEXT, OLD, Cluster
 from tests.support.values import replace
 
@@ -182,6 +183,12 @@ def test_a_program_that_is_stopped_during_the_restore_repeats_nothing():
     assert (shop.runs, missed_migrations(shop.seen)) == (["migration 1.1"], [])
     job = Job(HookPhase.MIGRATION, shop.versions[OLD], FILL.version)
     assert not may_run(shop.seen.record, job, FILL.hook)
+
+
+@pytest.mark.parametrize(("migrated", "expected"), [(None, "1.0"), (V("2.0"), "2.0")])
+def test_a_store_that_has_lost_migrations_knows_only_the_later_ones(migrated, expected):
+    restored = record("2.0", first_migrated_from=V("1.0"), migrated=migrated)
+    assert recorded_above(restored) == V(expected)
 
 
 def test_lost_migrations_run_in_order_and_only_the_newest_stay_noted():
