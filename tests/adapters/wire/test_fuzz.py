@@ -1,5 +1,7 @@
 """The fuzzer finds no defect in the decoder, and finds defects that are put in."""
 
+import mmap
+
 import pytest
 
 from peerupgrade.adapters.wire import frames
@@ -81,7 +83,9 @@ def test_memory_that_grows_is_found():
 
     class Leaky(Frames):
         def open(self, frame, bytes_max):
-            kept.append(b"x" * 20_000)  # written to: pages of zeros would not be resident
+            # New pages, because the heap may have room that earlier tests have left resident.
+            kept.append(mmap.mmap(-1, 20_000))
+            kept[-1].write(b"x" * 20_000)  # pages of zeros would not be resident
             return super().open(frame, bytes_max)
 
     _, growth_mib = fuzz.run(5_000, receiver=Leaky("blue", KEYRING))
