@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import pytest_asyncio
 
-from peerupgrade.adapters import addresses
+from peerupgrade.adapters import addresses, gossip_waiting
 from peerupgrade.adapters import gossip as module
 from peerupgrade.adapters.addresses import resolve
 from peerupgrade.adapters.gossip import STREAMS_MAX, GossipLink, gossip_link
@@ -628,6 +628,21 @@ async def test_a_link_by_settings(keyring_path):
         await link.start(ear.hear)
         datagrams_to(ear, Frames("blue", KEYRING).datagram(ACK))
         assert await ear.hears(1) == [ACK]
+
+
+async def test_a_link_that_has_waited_for_its_port_frees_it_again(
+    listen, keyring_path, monkeypatch
+):
+    monkeypatch.setattr(gossip_waiting, "RETRY_S", 0.01)
+    other = (await listen()).link
+    address = other.address
+    settings = Settings(name="a", installed="1.0", keyring=keyring_path, gossip=address)
+    async with gossip_waiting.gossip_transport(settings, None) as waiting:
+        await waiting.start(Ear(waiting).hear)
+        await other.aclose()
+        await waiting.wait_open()
+        assert waiting.address == address
+    assert (await listen(address)).link.address == address
 
 
 async def test_no_gossip_no_link():

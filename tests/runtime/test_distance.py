@@ -19,6 +19,7 @@ from peerupgrade.adapters.redis.lock import RedisLockServer
 from peerupgrade.adapters.redis.store import RedisStore
 from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.errors import UnavailableError
+from peerupgrade.runtime.life import sign_off
 from peerupgrade.runtime.visitor import Visitor
 from tests.adapters import topologies
 from tests.support.distance import distant_port, distant_url
@@ -121,8 +122,11 @@ async def test_a_lock_is_granted_although_connecting_uses_up_a_call(url, round_t
             await eventually(is_granted, interval_s=0)
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
 @pytest.mark.parametrize("ephemeral", [False, True])
-async def test_a_master_that_stops_has_released_its_lock(url, tmp_path, monkeypatch, ephemeral):
+async def test_a_master_that_stops_has_released_its_lock(
+    url, tmp_path, monkeypatch, ephemeral, is_cancelled
+):
     """The release can outlast the rest of a stop, for example behind an extension of the lock."""
     call = RedisLockServer.call
 
@@ -134,6 +138,14 @@ async def test_a_master_that_stops_has_released_its_lock(url, tmp_path, monkeypa
     own = {} if ephemeral else {"ephemeral": False, "name": "a", "state_dir": str(tmp_path / "a")}
     async with container(url, lock_ttl_s=60.0, **own) as master:
         await until(lambda: master.status().epoch)
+        if is_cancelled:
+            monkeypatch.setattr(sign_off, "_QUICK_S", WAIT_S)  # for a busy machine
+            async with master.guard():  # the stop waits for it
+                stop = asyncio.create_task(master.stop())
+                await asyncio.sleep(0)
+                stop.cancel()
+            await asyncio.wait([stop])
+            assert stop.cancelled()
     async with aclosing(await link_to(url, "default").connect()) as line:
         assert not await line.ask("EXISTS", Keys("default").lock)
 

@@ -178,6 +178,17 @@ async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cl
     assert await answers(old, "titles")
 
 
+async def test_a_write_of_a_release_that_is_too_old_fails_without_waiting(cluster):
+    await start(cluster, "new", NEW)
+    cluster.store.down = True
+    await start(cluster, "old", OLD)
+    cluster.store.down = False
+    await cluster.advance(seconds=3)
+    async with asyncio.timeout(1):  # on the virtual clock
+        with pytest.raises(peerupgrade.StaleVersionError):
+            await cluster.programs["old"].put("a", 1)
+
+
 async def test_a_node_that_was_excluded_joins_again(cluster):
     one, other = await start(cluster, "a", OLD), await start(cluster, "b", OLD)
     before = other.status().incarnation

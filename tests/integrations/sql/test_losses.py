@@ -17,6 +17,11 @@ RENAME = "replace_column('account', 'euros', 'balance')"
 WEEKS = "replace_column('account', 'euros', 'weeks', up='euros / 7', down='weeks * 7')"
 REMOVE = "remove_column('account', 'euros')"
 TALLY = "CREATE OR REPLACE FUNCTION tally() RETURNS int LANGUAGE sql AS 'SELECT {} FROM account'"
+# It never fires for the present rows, so only the catalog shows that it needs the column.
+TRIGGER = """
+    CREATE FUNCTION own() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN {}; RETURN OLD; END';
+    CREATE TRIGGER own BEFORE DELETE ON account
+    FOR EACH ROW WHEN (OLD.id < 0) EXECUTE FUNCTION own()""".strip()
 
 
 def is_dropped(project):
@@ -117,6 +122,10 @@ def test_what_happens_after_the_comparison_is_not_lost(project, dialect, late, m
             "CREATE VIEW v AS SELECT euros FROM account",
             "view v",
             "DROP VIEW v",
+        ),
+        *(
+            ("postgresql", REMOVE, TRIGGER.format(code), "trigger own", "DROP FUNCTION own CASCADE")
+            for code in ("PERFORM OLD.euros", "INSERT INTO history SELECT OLD.*")
         ),
         ("postgresql", REMOVE, "CREATE INDEX i ON account (fax, euros)", "index i", "DROP INDEX i"),
         (

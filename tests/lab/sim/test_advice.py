@@ -7,12 +7,15 @@ import pytest
 
 from peerupgrade.api import concerns
 from peerupgrade.core.explain import missing_members, why
+from peerupgrade.core.model.ways import Act, If, Way
 from peerupgrade.core.rollout import offers
 from peerupgrade.lab.sim.advice.following import AdviceFollower, AdviceMoments
+from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.seed_plan import child
 from peerupgrade.lab.sim.seed_run import STORIES, recreate_story, run_seed
+from tests.lab.sim.test_outages import NEW, Cluster
 
 
 def follow(story, seed, times=2):
@@ -33,6 +36,16 @@ def follow(story, seed, times=2):
 def test_the_advice_leads_through(story):
     acted = (any(act != "wait" for *_, act in follow(story, seed)) for seed in range(30))
     assert len(list(islice(filter(None, acted), 2))) == 2  # in some seeds, waiting suffices
+
+
+@pytest.mark.parametrize("is_bad", [False, True])
+def test_the_operator_takes_only_the_remedies_whose_condition_holds(is_bad):
+    cluster = Cluster()
+    cluster.boot("a", NEW)
+    cluster.bad_release = cluster.versions[NEW] if is_bad else None
+    conditions = [If.AT_FAULT, If.TRUSTED, If.ONLY_FORWARD]
+    taken = [one for one in conditions if Operator(cluster).can(Way(Act.WAIT, condition=one))]
+    assert taken == (conditions[:1] if is_bad else conditions[1:])
 
 
 def test_looking_does_not_change_a_story():

@@ -12,12 +12,14 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.crashpoints import around
 from peerupgrade.lab.sim.formats.story import draw_story
 from peerupgrade.lab.sim.machines.kernel import Trap
 from peerupgrade.lab.sim.machines.observed import WritesLost
 from peerupgrade.lab.sim.seed_plan import child
 from tests.lab.sim.formats import cluster, release, why
+from tests.support.values import replace
 
 ONE, TWO = release("1.0"), release("1.0 2.0")
 
@@ -273,3 +275,13 @@ def test_partitions_are_converted_forward_if_the_store_forgets_the_whole_attempt
 @pytest.mark.parametrize("seed", range(20))
 def test_generated_stories(seed):
     draw_story(child(seed, "formats"), Coverage()).play()
+
+
+@pytest.mark.parametrize("change", [{"payload": b"0 1.0"}, {"expires_at_ms": 2**50}], ids=str)
+def test_the_check_notices_a_record_that_has_changed_without_a_write(change):
+    story = cluster(ONE, TWO)
+    documents = story.world.store.state.collections["notes"].documents
+    key, stored = next(iter(documents.items()))
+    documents[key] = replace(stored, **change)
+    with pytest.raises(ViolationError, match="S11: a conversion has changed"):
+        upgrade(story, 1)

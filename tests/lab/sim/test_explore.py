@@ -1,16 +1,20 @@
 """The exhaustive exploration of small worlds."""
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 
 import pytest
 
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.explorer import search as explorer
 from peerupgrade.lab.sim.explorer.domains import compared_fields
-from peerupgrade.lab.sim.explorer.manual_cluster import Move
+from peerupgrade.lab.sim.explorer.manual_cluster import Journal, Move
+from peerupgrade.lab.sim.explorer.observer import Observer, judge
 from peerupgrade.lab.sim.explorer.search import Result, explore, story
 from peerupgrade.lab.sim.explorer.small_world import Config, Faults, formed
 from tests.lab.sim.mutation import noticing_exploration, processes
+from tests.support.values import replace
 
 WORLDS = {
     "no fault": Config(),
@@ -52,6 +56,18 @@ def moved(world, *moves):
         (move,) = [one for one in world.moves() if (one.kind, one.host) == (kind, host)]
         world, _ = world.after(move)
     return world
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_forgotten_node_may_fall_behind_the_data_only_while_it_cannot_know(is_paused):
+    cluster = formed(Config(nodes=1)).cluster
+    state, newer = cluster.store.state, parse_version("9.0")
+    observer = replace(Observer.of(cluster), lost=True, forgotten=frozenset({"n1"}))
+    if is_paused:
+        cluster.pause("n1")
+    state.record = replace(state.record, acting=newer, floor=newer, data=newer)
+    with nullcontext() if is_paused else pytest.raises(ViolationError):
+        judge(cluster, observer, Journal())
 
 
 def test_worlds_that_differ_only_in_node_names_are_equal():

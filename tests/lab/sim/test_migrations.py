@@ -287,6 +287,16 @@ def test_a_registration_is_noted_while_the_master_waits_for_other_members():
     assert [note.member for note in shop.seen.record.migration_notes] == ["b"]
 
 
+def test_a_registration_is_dropped_at_once_if_its_member_returns_without_the_migration():
+    shop = stopped_after_registering()
+    waiting = shop.seen
+    assert [note.member for note in waiting.record.migration_notes] == ["a"]
+    shop.boot("a", OLD)
+    shop.run(0.3)
+    assert may_allow_decision(waiting, "a", shop.seen.members["a"])
+    assert not shop.seen.record.migration_notes
+
+
 @pytest.mark.parametrize("how", ["rolled back", "passed over"])
 def test_nothing_waits_for_the_migration_of_a_withdrawn_release(how):
     shop = stopped_after_registering()

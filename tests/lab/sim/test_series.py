@@ -11,6 +11,7 @@ from random import Random
 import pytest
 
 from peerupgrade.core.model.rollout_options import Strategy
+from peerupgrade.core.rollout import members
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.releases.hosts import Hosts
@@ -88,6 +89,18 @@ def is_noticed(problem, first):
 def test_a_rollback_beyond_the_budget_is_noticed(monkeypatch):
     monkeypatch.setattr(Strategy, "budget_for", lambda strategy, _: strategy.budget + 1)
     assert is_noticed("go back at the same time", 1)
+
+
+def test_a_node_that_is_left_out_of_the_rollback_of_a_running_rollout_is_noticed(monkeypatch):
+    is_back = members.runs_good_release
+
+    def overlook_one(record, rollout, member):
+        return member.id == "n1" or is_back(record, rollout, member)
+
+    monkeypatch.setattr(members, "runs_good_release", overlook_one)
+    # A rollback after the end of a rollout has its own check, which must not answer for this one.
+    monkeypatch.setattr(Series, "_follow_rollback", lambda run, _release: run._await_end())
+    assert is_noticed("has ended, and n1 has", 0)
 
 
 def test_a_hotfix_that_is_blamed_for_an_outage_is_noticed(monkeypatch):

@@ -1,5 +1,7 @@
 """Programs with different migrations share a cluster on a real server (R85 to R87)."""
 
+from unittest import mock
+
 import pytest
 import pytest_asyncio
 
@@ -23,6 +25,8 @@ class Shop(Cluster):
 
         async def run(context):
             self.runs.append(context.name)
+            if context.name == "faulty":
+                raise ValueError("no such table")
 
         def register(node):
             for one in migrations:
@@ -100,6 +104,31 @@ async def test_a_container_that_takes_its_place_withdraws_a_migration(shop, repl
     await shop.stop("old")
     await shop.data_is("2.0")
     assert shop.runs == list(replacement[1:])
+
+
+async def test_a_newer_release_on_another_node_withdraws_a_migration_that_has_failed(shop):
+    await shop.deploy("first", "2.0", "faulty")
+    await shop.stop("old")
+    await until(lambda: shop.runs)
+    await shop.stop("first")
+    node = await shop.deploy("second", "2.1", "corrected")
+    await shop.data_is("2.1")
+    assert shop.runs[-1] == "corrected"
+    assert await missed(node) == []
+
+
+async def test_all_hooks_are_read_only_until_the_migrations_are_known_to_have_run(shop):
+    await shop.stop("old")
+    await shop.deploy("old", "2.0", "prices")
+    await shop.data_is("2.0")
+    await shop.stop("old")
+    node = await shop.deploy("old", "3.0", "prices")
+    await shop.data_is("3.0")
+    assert await missed(node) == []
+    report = await node.operations.report()
+    with mock.patch.object(type(node.operations), "_snapshot") as read:
+        assert await node.operations.missed_migrations(report) == []
+    read.assert_not_called()
 
 
 async def test_a_missed_migration_is_logged_and_an_order_runs_nothing_else(shop, caplog):
