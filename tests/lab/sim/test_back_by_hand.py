@@ -11,6 +11,8 @@ from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.advice.following import AdviceFollower
 from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.coverage import Coverage
+from peerupgrade.lab.sim.faults.injection import Injection
+from peerupgrade.lab.sim.faults.operator_faults import put_back
 from tests.lab.sim.test_outages import NEW, OLD, Cluster, lost_raise, stuck
 
 ON_STOP = pytest.mark.parametrize("stays", [True, False], ids=["stay", "default"])
@@ -142,3 +144,12 @@ def test_a_release_that_has_served_stays_out_once_a_member_brings_a_lost_raise()
     cluster.boot("d", OLD)
     cluster.run(10.0)
     assert cluster.serving == {"b": "1.1"}
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_an_embedded_node_gets_an_older_release_only_by_a_restart(seed):
+    """Only an agent can read its version again while it runs."""
+    cluster = Cluster(NEW)
+    assert put_back(Injection(cluster, Random(seed)))
+    (machine,) = (one for one in cluster.machines.values() if one.version == OLD)
+    assert machine.node is None

@@ -176,6 +176,14 @@ def test_a_node_that_is_skipped_between_its_attempts_starts_no_half_release(take
     assert name in story.serving()
 
 
+def test_the_check_notices_the_start_of_a_half_release():
+    world = Story().world
+    machine, *_ = world.machines.values()
+    world.programs.partly_installed.add(machine.name)
+    with pytest.raises(ViolationError, match="starts a partly installed release"):
+        world.programs.launch(machine)
+
+
 # --- the old release no longer works (R82) --------------------------------------------------------
 
 

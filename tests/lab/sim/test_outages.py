@@ -6,6 +6,7 @@ import pytest
 
 from peerupgrade.adapters.memory_store import snapshot
 from peerupgrade.core.liveness.verdicts import Verdict, judge
+from peerupgrade.core.membership.unverified import is_release_in_use
 from peerupgrade.core.messages.inputs import SetAway, Stop, WatchPeers
 from peerupgrade.core.messages.requests import Exclude, SetHold
 from peerupgrade.core.raising.blockers import verify_blockers
@@ -147,6 +148,14 @@ def test_a_new_host_joins_if_it_supports_what_a_living_member_does(release, join
     cluster.boot("d", release)
     cluster.run(2.0)
     assert ("d" in cluster.serving) == joins
+
+
+def test_a_member_shows_that_its_release_is_in_use_although_the_store_does_not_list_it():
+    """Nodes with an older peerupgrade do not appear in that list."""
+    cluster = stuck()
+    unlisted = replace(cluster.seen, served=())
+    config = replace(cluster.machines["a"].node.membership.config, id="d")
+    assert is_release_in_use(unlisted, config)
 
 
 def test_a_release_that_the_living_members_have_left_stays_out():

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from peerupgrade.core.mastership.job_offers import JobOffers
-from peerupgrade.core.messages.effects import CallLock, CallStore, PersistedState
+from peerupgrade.core.messages.effects import CallLock, CallStore, PersistedState, RunHooks
 from peerupgrade.core.messages.inputs import Stop
 from peerupgrade.core.messages.requests import HoldJob, OfferJobs
 from peerupgrade.lab.sim.checks.coverage import Coverage
@@ -262,6 +262,22 @@ def test_each_program_runs_its_hook_of_the_same_version(phase):
     cluster.upgrade("web", "worker")
     cluster.settle()
     assert sorted(hook.split()[-1] for hook in cluster.finished_hooks()) == ["web", "worker"]
+
+
+def test_a_slow_hook_is_not_interrupted_because_another_program_has_one_too(monkeypatch):
+    hook = {"before": ("2.0",)}
+    cluster = Cluster(program("web", "a", **hook), program("worker", **hook))
+    perform, started = cluster.world.perform, []
+
+    def watch(machine, effect):
+        if isinstance(effect, RunHooks):
+            started.extend(effect.job.only)
+        perform(machine, effect)
+
+    monkeypatch.setattr(cluster.world, "perform", watch)
+    cluster.begin_slow_hook(5.0)
+    cluster.settle()
+    assert started.count("web") == 1
 
 
 def with_failing_second_hook():

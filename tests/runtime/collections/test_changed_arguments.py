@@ -79,6 +79,7 @@ PROTECTED = {
     "nested objects": (lambda price: Plain([Plain(price)]), lambda one: one.content[0].content),
     "object with a lock": (lambda price: Plain(price, threading.Lock()), content),
     "object with an asyncio lock": (lambda price: Plain(price, asyncio.Lock()), content),
+    "beside a long list": (lambda price: [Plain(price), [0] * 20_000], lambda one: one[0].content),
     "beside a resource": (lambda price: [price, resource()], first),
 }
 SHAPES = {
