@@ -40,6 +40,9 @@ async def hold(
     is over. The command succeeds only once the order is stored so safely that a failover of the
     store cannot lose it.
 
+    A cluster has one hold. A new one replaces an earlier operator's, also if it ends sooner, so
+    look at `peerupgrade status` first.
+
     Examples:
         peerupgrade hold --reason "month-end closing" --for 2h
     """
