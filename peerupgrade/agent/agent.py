@@ -444,6 +444,7 @@ class Agent:
             node.on_check(judged)(measure)
         read_running = running_version(own)
         if read_running is not None:
+            node.note_version_probe()
             node.on_health(partial(self._check_running, read_running), probing(own))
 
     async def _check_running(self, read_running: Callable[[], Awaitable[str]]) -> None:

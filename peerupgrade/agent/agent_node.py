@@ -96,6 +96,10 @@ class AgentNode(Node):
         """Let the node install the cluster's release by itself if it has missed a rollout."""
         self._internals.role.catches_up = True
 
+    def note_version_probe(self) -> None:
+        """Tell the node, before it starts, that a probe asks the program for its release."""
+        self._internals.role.asks_version = True
+
     def note_prepare_only_checks(self) -> None:
         """Tell the node, before it starts, that its prepare step cannot bring a release back."""
         self._internals.role.prepare_only_checks = True

@@ -18,6 +18,7 @@ class _OwnProfile(Profile, frozen=True, kw_only=True):
 
     highest_level: int = HIGHEST_LEVEL
     has_own_program: bool = True  # False for an agent, whose program runs beside it
+    reports_probes: bool = True
 
 
 class NodeConfig(_OwnProfile, frozen=True):

@@ -40,6 +40,21 @@ class HealthState(StrEnum):
     UNHEALTHY = "unhealthy"
 
 
+class ProbeAnswer(Struct, frozen=True, omit_defaults=True):
+    """What one of an agent's probes has last received from its program.
+
+    Attributes:
+        setting: The setting that defines the probe, such as `health_url`.
+        text: The answer in a few words and without secrets, such as "status 200".
+        proves_nothing: Whether the probe has passed without reaching the program's health page,
+            as with a redirect to another origin.
+    """
+
+    setting: str
+    text: str
+    proves_nothing: bool = False
+
+
 class Health(Struct, frozen=True):
     """The health of a member's program, as its node reports it to the store.
 
@@ -55,6 +70,7 @@ class Health(Struct, frozen=True):
             which depends on it must have become unhealthy (R77); "" if there is none.
         awaits_hooks: Whether nothing but its probes speaks against the program. They may need the
             work of a `before` hook, so they hold only the raise itself (R46).
+        answers: The latest answer to each probe of an agent. Only screens read them.
     """
 
     state: HealthState
@@ -64,6 +80,7 @@ class Health(Struct, frozen=True):
     by_checks: Annotated[bool, levels.ANY] = False
     down_in: Annotated[str, levels.ANY] = ""
     awaits_hooks: Annotated[bool, levels.ANY] = False
+    answers: Annotated[tuple[ProbeAnswer, ...], levels.ANY] = ()
 
     @property
     def waits_for(self) -> HealthWait | None:
@@ -174,6 +191,11 @@ class Profile(Struct, frozen=True, kw_only=True):
     # Whether its release of peerupgrade runs jobs on other nodes than the master (R90).
     takes_job_locks: Annotated[bool, levels.ANY] = False
     past_jobs: Annotated[PastJobs | None, levels.ANY] = None  # None without an earlier release
+    # Whether its release of peerupgrade reports `asks_version` and `Health.answers`.
+    reports_probes: Annotated[bool, levels.ANY] = False
+    asks_version: Annotated[bool, levels.ANY] = False  # whether it has a version probe
+    # Whether it is an agent that has an install step, but no step that restarts the program.
+    lacks_restart: Annotated[bool, levels.ANY] = False
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

@@ -55,6 +55,7 @@ class Role:
         continues: Whether this agent has replaced another one in the same process.
         takes_over: Whether a new release of the program starts beside the one that serves.
         catches_up: Whether the node installs the last good release if it is too old to serve.
+        asks_version: Whether a health probe asks the program which release it runs.
         prepare_only_checks: Whether the prepare step checks the host, and fetches nothing.
         has_lasting_switches: Whether a switch to another acting version alters something that
             outlives the node, such as a database.
@@ -69,6 +70,7 @@ class Role:
     continues: bool = False
     takes_over: bool = False
     catches_up: bool = False
+    asks_version: bool = False
     prepare_only_checks: bool = False
     has_lasting_switches: bool = False
     supervision: Supervision | None = None
@@ -190,6 +192,8 @@ class Declaration:
             installs=callbacks.installs,
             installs_by_hand=not callbacks.installs,
             restarts=callbacks.restarts,
+            lacks_restart=callbacks.installs and not (callbacks.restarts or role.has_own_program),
+            asks_version=role.asks_version,
             prepares=callbacks.prepares,
             prepare_only_checks=role.prepare_only_checks,
             gossip=gossiping.address if gossiping else "",
