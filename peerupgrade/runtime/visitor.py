@@ -35,11 +35,13 @@ class Visitor(Node):
     """A temporary node through which a command looks at a cluster, without joining it.
 
     Start it with `start_in_thread`. `access` has further settings of the store, such as
-    `lock_servers`.
+    `lock_servers`. If `needs_cluster` is off, it also starts on a store without that cluster.
     """
 
-    def __init__(self, store: str, cluster: str, **access: Any) -> None:
-        self._access = access
+    def __init__(
+        self, store: str, cluster: str, *, needs_cluster: bool = True, **access: Any
+    ) -> None:
+        self._access, self._needs_cluster = access, needs_cluster
         token = secrets.token_hex(32)
         settings = Settings(
             name="command",
@@ -72,6 +74,8 @@ class Visitor(Node):
         if membership.view is None:
             raise driver.failure or UnavailableError(membership.store_failure)
         if membership.view.record is None:
+            if not self._needs_cluster:
+                return
             raise NotFoundError(
                 f"the store has no cluster {self.settings.cluster!r}{await self._flaws()}",
                 hint="give its name with --cluster, and check the URL",

@@ -8,6 +8,7 @@ import subprocess
 import sys
 
 import pytest
+from redis.asyncio import Redis
 
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
@@ -72,6 +73,22 @@ async def test_a_page_that_was_opened_earlier_learns_new_changes(tmp_path):
                 assert (await old.operations.read_scheme()).releases == ("titles", "cents")
         finally:
             await asyncio.to_thread(page.stop_thread)
+
+
+@pytest.mark.asyncio
+async def test_doctor_vets_a_server_without_a_cluster_and_leaves_it_empty(tmp_path):
+    async with (
+        EmbeddedServer(tmp_path / "store") as server,
+        Redis.from_url(server.url) as raw,
+    ):
+        good = await command("doctor", "--store", server.url)
+        assert good.returncode == ExitCode.OK, good.stderr
+        assert "answers at" in good.stdout
+        assert "no cluster 'default' yet" in good.stdout
+        await raw.config_set("maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+        bad = await command("doctor", "--store", server.url)
+        assert (bad.returncode, "evicts keys" in bad.stdout) == (ExitCode.NOT_SETTLED, True)
+        assert await raw.keys() == []
 
 
 def test_wrong_settings_do_not_change_the_exit_code(run, monkeypatch):

@@ -93,13 +93,13 @@ def _outcome(admission: Admission) -> str:
 async def doctor(*, target: Target = DEFAULT) -> int:
     """Check what a node depends on: store, lock servers, gossip, clocks and versions.
 
-    Lock servers are the servers on which the master is elected. Exit code: 5 if there are errors, 0
-    if there are only warnings.
+    Lock servers are the servers on which the master is elected. With --store, the server need not
+    have a cluster yet. Exit code: 5 if there are errors, 0 if there are only warnings.
 
     Examples:
         peerupgrade doctor --node n2
     """
-    client = connect(target)
+    client = connect(target, needs_cluster=False)
     findings = (await client.doctor()).findings
     if not target.printed_json(client):
         print_findings(findings or ())

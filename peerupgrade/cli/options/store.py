@@ -21,7 +21,7 @@ from peerupgrade.errors import ConfigError, NotFoundError, PeerUpgradeError, Una
 from peerupgrade.runtime.visitor import Visitor
 
 
-def visit_given(store: str, cluster: str) -> Visitor:
+def visit_given(store: str, cluster: str, *, needs_cluster: bool = True) -> Visitor:
     """Return the helper that answers from the store of the option `--store`.
 
     If the option is the configured store without its credentials and options, as remedies print it,
@@ -33,7 +33,7 @@ def visit_given(store: str, cluster: str) -> Visitor:
         if given == parse_store_url(place_of(configured.get("store", ""))):
             settings = configured
     try:
-        return _visit(**settings | {"cluster": cluster or "default"})
+        return _visit(**settings | {"cluster": cluster or "default"}, needs_cluster=needs_cluster)
     except ConfigError as error:
         if parse_store_url(settings["store"]).password or "password" not in error.args[0]:
             raise

@@ -120,18 +120,19 @@ class ChosenNode:
     visitor: "Visitor | None" = None
 
 
-def connect(target: AskedNode, *, or_store: bool = True) -> Client:
+def connect(target: AskedNode, *, or_store: bool = True, needs_cluster: bool = True) -> Client:
     """Return a client for the node that the options choose, by default one on this machine."""
-    return choose(target, or_store=or_store).client
+    return choose(target, or_store=or_store, needs_cluster=needs_cluster).client
 
 
-def choose(target: AskedNode, *, or_store: bool = True) -> ChosenNode:
+def choose(target: AskedNode, *, or_store: bool = True, needs_cluster: bool = True) -> ChosenNode:
     """Choose the node that a command asks; return a client for it, and its cluster's name.
 
     The client has the token for that node's HTTP API, if one is known. The token cannot be given as
     an option, because every user of the machine could see it there.
 
     If no node is named and none runs here, the configured store answers, unless `or_store` is off.
+    If `needs_cluster` is off, the store of the option `--store` may be empty.
 
     Raises:
         UnavailableError: No node of this user runs on this machine.
@@ -147,7 +148,7 @@ def choose(target: AskedNode, *, or_store: bool = True) -> ChosenNode:
             )
         from peerupgrade.cli.options.store import visit_given  # it loads the runtime
 
-        return _through(visit_given(target.store, target.cluster))
+        return _through(visit_given(target.store, target.cluster, needs_cluster=needs_cluster))
     if target.server:
         return node_at(target.server)
     nodes = find_reachable()

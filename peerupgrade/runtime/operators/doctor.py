@@ -30,6 +30,7 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.operators.failing_commands import read_failing_commands
 from peerupgrade.runtime.operators.gossip_reach import check_gossip_ports, check_gossip_reach
+from peerupgrade.runtime.operators.open_servers import check_password, check_sentinel_passwords
 from peerupgrade.runtime.operators.receivers import read_refusals
 from peerupgrade.runtime.operators.store_offers import check_offers
 
@@ -55,6 +56,7 @@ async def examine(
     if links[0].url.kind == "sentinel":
         flaws = await links[0].access.sentinels.flaws(links[0].timeout_s)
         findings += [Finding("warning", "Sentinel", flaw.message, flaw.hint) for flaw in flaws]
+        findings += await check_sentinel_passwords(links[0])
     for link in links:
         findings += await _check_distance(link, keys, lock_ttl_s)
     if not is_usable:
@@ -63,6 +65,10 @@ async def examine(
     if isinstance(reply, Failed):
         return [*findings, Finding("error", "store", reply.reason, reply.hint)]
     assert isinstance(reply, SnapshotRead)
+    if reply.snapshot.record is None:
+        text = f"it has no cluster {cluster!r} yet, so only the server was checked"
+        hint = "the first node creates the cluster; if it exists, check the URL and --cluster"
+        findings.append(Finding("warning", "store", text, hint))
     findings += _check_record(reply.snapshot, partitions)
     findings += await _check_connections(links[0], len(reply.snapshot.members))
     findings += await _check_notifications(store)
@@ -147,6 +153,7 @@ async def _check_server(subject: str, link: RedisLink, keys: Keys) -> list[Findi
                 findings.append(Finding("ok", subject, text))
                 flaws = problems(facts, link.access.sentinels.down_after_s)
                 findings += [Finding(p.level, subject, p.text, p.hint) for p in flaws]
+                findings += await check_password(subject, link, connection.address)
                 findings += await _check_keys(subject, connection, keys)
                 if facts.role == "primary":
                     with redis_errors(link.url, "write a key"):
