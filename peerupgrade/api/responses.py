@@ -530,6 +530,7 @@ def _rollout(
         done=view.done,
         total=len(view.members),
         remaining_s=view.remaining_s,
+        unprepared=view.unprepared,
         members=(_rollout_member(part, report, gossip) for part in view.members),
     )
 

@@ -63,6 +63,8 @@ class Rollout(Response, frozen=True, kw_only=True):
         done, total: The number of finished nodes, and of all nodes.
         remaining_s: The estimated seconds until the end; null without an estimate.
         members: The nodes, in the order of the rollout.
+        unprepared: The nodes that have gone back without the step `prepare`, and so have installed
+            whatever was on their disks.
     """
 
     id: str = ""
@@ -85,6 +87,7 @@ class Rollout(Response, frozen=True, kw_only=True):
     total: int | None = None
     remaining_s: float | None = None
     members: tuple[RolloutMember, ...] = ()
+    unprepared: tuple[str, ...] = ()
 
     @property
     def kind(self) -> RolloutKind:
@@ -109,6 +112,8 @@ class EndedRollout(Response, frozen=True, kw_only=True):
             installed `version`.
         all_left_out: Whether nothing has happened on any node, because all were skipped or have
             failed.
+        unprepared: The nodes that went back without the step `prepare`, and so installed whatever
+            was on their disks.
     """
 
     id: str = ""
@@ -123,6 +128,7 @@ class EndedRollout(Response, frozen=True, kw_only=True):
     ended_at: str | None = None
     ended_at_ms: int | None = None
     duration_s: float | None = None
+    unprepared: tuple[str, ...] = ()
 
     @property
     def turn_kind(self) -> TurnKind:

@@ -84,6 +84,8 @@ class TurnProgress(Struct, frozen=True):
         may_return: Whether `before` had not failed on this node when it began to go back, so that
             it is worth restoring if the older release fails and nobody serves (R82).
         gave_up: Whether the node has abandoned the turn by itself, for lack of a store (R83).
+        is_unprepared: Whether the node goes back without a successful prepare step, so that it
+            installs whatever is on its disk (R76). Unlike `skipped_prepare`, it outlasts the turn.
     """
 
     turn: str
@@ -105,6 +107,7 @@ class TurnProgress(Struct, frozen=True):
     skipped_prepare: Annotated[bool, levels.ANY] = False
     may_return: Annotated[bool, levels.ANY] = False
     gave_up: Annotated[bool, levels.ANY] = False
+    is_unprepared: Annotated[bool, levels.ANY] = False
 
     @property
     def kind(self) -> TurnKind:
@@ -423,6 +426,7 @@ class EndedRollout(Struct, frozen=True):
         was_held: Whether a hold has kept the cluster from rising to such a release. If that hold is
             gone, an operator has ended it, and the master sets no other.
         others_coped: As in `Rollout`. If this rollout has shown nothing, it is that of the last.
+        unprepared: The members that have gone back without their prepare step (R76).
     """
 
     id: str
@@ -444,6 +448,7 @@ class EndedRollout(Struct, frozen=True):
     given_up: Annotated[tuple[Version, ...], levels.ANY] = ()
     was_held: Annotated[bool, levels.ANY] = False
     others_coped: Annotated[bool | None, levels.ANY] = None
+    unprepared: Annotated[tuple[str, ...], levels.ANY] = ()
 
     @property
     def kind(self) -> RolloutKind:

@@ -33,6 +33,7 @@ from peerupgrade.core.rollout.members import (
     is_work_of,
     members_not_back,
     pending_names,
+    restored_unprepared,
     rollout_names,
     upgraded_names,
 )
@@ -206,6 +207,7 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
         end = replace(end, others_coped=earlier.others_coped)
     if not rollout.kind.keeps_versions:
         end = replace(end, given_up=rejected_after(snapshot, rollout))
+        end = replace(end, unprepared=restored_unprepared(snapshot))
         if end.has_succeeded and held_release(record) == rollout.version:
             record = without_abort_hold(record)
     hold = _due_hold(snapshot, rollout, now_ms)

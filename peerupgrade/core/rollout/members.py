@@ -29,7 +29,7 @@ from peerupgrade.core.model.good_release import (
     release_to_restore,
 )
 from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.names import NaturalKey, join_names, natural_key
+from peerupgrade.core.model.names import NaturalKey, join_names, natural_key, sort_naturally
 from peerupgrade.core.model.record import FormedRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, TurnProgress
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
@@ -453,6 +453,20 @@ def changed_names(snapshot: Snapshot) -> frozenset[str]:
 
 def _is_changed(record: RolloutRecord, member: Member) -> bool:
     return is_work_of(record.rollout, member.turn_progress)
+
+
+def restored_unprepared(snapshot: Snapshot) -> tuple[str, ...]:
+    """Name the members that this rollout has taken back without their prepare step (R76)."""
+    return tuple(sort_naturally(_names_where(snapshot, _is_restored_unprepared)))
+
+
+def _is_restored_unprepared(record: RolloutRecord, member: Member) -> bool:
+    progress = member.turn_progress
+    if progress is None or not (progress.is_restoring and is_work_of(record.rollout, progress)):
+        return False
+    # Older releases of peerupgrade report only `skipped_prepare`, and only until the turn ends.
+    has_skipped = progress.is_unprepared or progress.skipped_prepare
+    return has_skipped and progress.is_installed(member.installed)
 
 
 def members_not_back(snapshot: Snapshot) -> list[Member]:

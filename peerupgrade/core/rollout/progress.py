@@ -21,6 +21,7 @@ from peerupgrade.core.rollout.members import (
     needs_turn,
     parse_id,
     pending_names,
+    restored_unprepared,
     rollout_names,
     turn_order,
 )
@@ -44,13 +45,15 @@ class RolloutView(Struct, frozen=True):
     """The current rollout as operators see it, with the progress of each member.
 
     `done` counts the members that need no further work. `remaining_s` estimates the time to the
-    rollout's end, and is None if there is nothing to base it on.
+    rollout's end, and is None if there is nothing to base it on. `unprepared` names the members
+    that have gone back without their prepare step.
     """
 
     rollout: Rollout
     members: tuple[MemberProgress, ...]
     done: int
     remaining_s: float | None
+    unprepared: tuple[str, ...] = ()
 
 
 def rollout_view(snapshot: Snapshot) -> RolloutView | None:
@@ -67,7 +70,7 @@ def rollout_view(snapshot: Snapshot) -> RolloutView | None:
     rows = tuple(_member_progress(record, rollout, member, waiting) for member in members)
     done = sum(row.state == "done" for row in rows)
     remaining_s = _remaining_s(snapshot, rollout, len(waiting))
-    return RolloutView(rollout, rows, done, remaining_s)
+    return RolloutView(rollout, rows, done, remaining_s, restored_unprepared(snapshot))
 
 
 def _remaining_s(snapshot: RolloutSnapshot, rollout: Rollout, waiting: int) -> float | None:

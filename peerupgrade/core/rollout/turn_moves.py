@@ -21,6 +21,7 @@ from peerupgrade.core.rollout.turns import short_note
 
 _STEPS = tuple(TurnStep)
 _STEPS_IN_SERVICE = (TurnStep.DRAIN, TurnStep.UNDRAIN)
+_PREPARED = {"skipped_prepare": False, "is_unprepared": False}
 
 
 # --- beginning and end ----------------------------------------------------------------------------
@@ -124,7 +125,7 @@ def follow_order(facts: Facts) -> TurnProgress:
 
 def end_at_once(facts: Facts) -> TurnProgress:
     """End the new turn without running a step. A node that was drained stays so."""
-    progress = replace(begin(facts), note="", skipped_prepare=False, may_return=False)
+    progress = replace(begin(facts), note="", may_return=False, **_PREPARED)
     last = facts.last
     if last is None or last.state is not TurnState.DRAINED:
         return replace(progress, state=TurnState.ENDED)
@@ -377,7 +378,7 @@ def _first_step_again(facts: Facts) -> TurnStep:
 def _with_release(facts: Facts, progress: TurnProgress) -> TurnProgress:
     """Return the progress of a node that is about to install, with a prepare step if needed."""
     preparation, rollout = facts.preparation, facts.rollout
-    progress = replace(progress, skipped_prepare=False)
+    progress = replace(progress, **_PREPARED)
     if not facts.membership.config.prepares or progress.kind.keeps_version:
         return progress
     result = preparation.result(progress.version)
@@ -387,7 +388,8 @@ def _with_release(facts: Facts, progress: TurnProgress) -> TurnProgress:
         # The release is most likely still on the disk, and a prepare step could delete that copy.
         # If it is gone after all, only a step that fetches it justifies a second installation.
         may_fetch = not facts.membership.config.prepare_only_checks
-        return replace(progress, skipped_prepare=may_fetch)  # mutant: R76 skip
+        # mutant: R76 skip
+        return replace(progress, skipped_prepare=may_fetch, is_unprepared=may_fetch)
     # In an upgrade, the master has ordered the prepare step already. In a rollback, the node must
     # prepare now, before it leaves service for a release that it may not get.
     return _preparing(facts, progress) if progress.is_restoring else progress  # mutant: R76 wait
@@ -397,7 +399,7 @@ def _preparing(facts: Facts, progress: TurnProgress) -> TurnProgress:
     """Return the progress with a wait for the prepare step, if the node has one."""
     if not facts.membership.config.prepares:
         return progress
-    return replace(progress, note=PREPARES, skipped_prepare=False)
+    return replace(progress, note=PREPARES, **_PREPARED)
 
 
 def end_preparing(facts: Facts) -> TurnProgress:

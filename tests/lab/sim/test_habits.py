@@ -53,6 +53,7 @@ def test_a_rollback_does_not_prepare_it(takes_over):
     story.order(ROLL_BACK)
     assert story.ends_with(OLD, 30.0)
     assert story.ran(PREPARE, OLD) == []
+    assert story.record.rollout_end.unprepared == ("n0", "n1")
 
 
 def test_nor_does_a_node_that_undoes_a_failed_takeover():
@@ -74,6 +75,7 @@ def test_it_is_prepared_once_if_it_does_not_come_up(habits, runs):
     story.order(ROLL_BACK)
     assert story.ends_with(OLD, 120.0)
     assert sorted(story.ran(PREPARE, OLD)) == ["n0", "n1"]
+    assert story.record.rollout_end.unprepared == ()
 
 
 def test_so_it_is_on_hosts_that_have_made_way_for_the_next():
