@@ -13,7 +13,7 @@ import logging
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
 from functools import partial
@@ -39,6 +39,8 @@ from peerupgrade.agent.output.output_log import OUTPUT_LOG
 from peerupgrade.agent.presence import held_addresses
 from peerupgrade.agent.probes.check_measurements import upgrade_checks
 from peerupgrade.agent.probes.health_probes import (
+    ReadRunning,
+    check_running,
     health_checks,
     probing,
     restart_checks,
@@ -71,10 +73,12 @@ from peerupgrade.agent.upgrading.step_commands import step_commands
 from peerupgrade.agent.upgrading.tasks import with_tasks
 from peerupgrade.api.listener import Listener, open_listener
 from peerupgrade.base.reading import texts
+from peerupgrade.base.wording.secrecy import keep_secret
 from peerupgrade.core.messages.inputs import ProgramState
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.errors import ConfigError, ExitCode, PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
+from peerupgrade.runtime.program.health_checks import Probe, Received
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled
 from peerupgrade.runtime.program.version_reader import read_scheme
 from peerupgrade.runtime.resources.connections import (
@@ -208,6 +212,7 @@ class Agent:
         manager: ServiceManager,
         reload: Reload,
     ) -> None:
+        keep_secret(*own.probe_secrets())
         turn_steps = with_commands(steps, step_commands(own), own.step_timeout_s)
         if settings.ephemeral and (own.run or own.task_commands):
             raise ConfigError(
@@ -438,27 +443,18 @@ class Agent:
         """Register the probes of the program's health, and the checks that judge a release."""
         own = self._own
         restarted = partial(node.program_changed, ProgramState.RESTARTED)
-        for check in (*health_checks(own), *restart_checks(own, restarted)):
-            node.on_health(check, probing(own))
+        for probe in (*health_checks(own), *restart_checks(own, restarted)):
+            node.add_probe(probe, probing(own))
         for judged, measure in self._checks:
             node.on_check(judged)(measure)
         read_running = running_version(own)
         if read_running is not None:
             node.note_version_probe()
-            node.on_health(partial(self._check_running, read_running), probing(own))
+            setting = "version_url" if own.version_url else "version_command"
+            node.add_probe(Probe(setting, partial(self._check_running, read_running)), probing(own))
 
-    async def _check_running(self, read_running: Callable[[], Awaitable[str]]) -> None:
-        """Raise `ConfigError` unless the program runs the installed version.
-
-        `read_running` asks the program for its version. Without this check, the acting version
-        could rise to a release that was installed but never started (rule R33).
-        """
-        installed, running = self._node.status().installed, await read_running()
-        if self._node.scheme.parse(running) != installed:
-            raise ConfigError(
-                f"the program runs {running}, but {installed} is installed",
-                hint="restart it; if that does not help, another process may still hold its port",
-            )
+    async def _check_running(self, read: ReadRunning, received: Received) -> None:
+        await check_running(read, self._node.scheme, self._node.status().installed, received)
 
     async def _until_end(self) -> None:
         """Wait for a stop signal, or raise the `PeerUpgradeError` with which the node ends."""

@@ -24,6 +24,7 @@ from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.rollout.interruptions import Ending
@@ -33,6 +34,7 @@ from peerupgrade.runtime.operators.failing_commands import report_failing_comman
 from peerupgrade.runtime.operators.receivers import Notifying
 from peerupgrade.runtime.program.application import LookUp
 from peerupgrade.runtime.program.calling import call_step
+from peerupgrade.runtime.program.health_checks import Probe
 from peerupgrade.runtime.program.hook_callbacks import HookOfCommand
 from peerupgrade.runtime.program.turn_callbacks import ReadInstalled, RunStep, TurnContext
 from peerupgrade.runtime.resources.connections import Connect, open_ports
@@ -95,6 +97,10 @@ class AgentNode(Node):
     def let_catch_up(self) -> None:
         """Let the node install the cluster's release by itself if it has missed a rollout."""
         self._internals.role.catches_up = True
+
+    def add_probe(self, probe: Probe, probing: Probing) -> None:
+        """Add a probe of the program's health, before the node starts."""
+        self._internals.application.health_checks.register(probe, probing)
 
     def note_version_probe(self) -> None:
         """Tell the node, before it starts, that a probe asks the program for its release."""

@@ -299,6 +299,7 @@ VALUES = {
     "catch_up": True,
     "health_url": "http://127.0.0.1/health",
     "health_ratio": 0.5,
+    "probe_headers": {"Host": "example.org"},
     "log_format": "json",
     "run_listen": ["127.0.0.1:8000", "/run/myapp/socket"],
     "run_stop_signal": "SIGQUIT",

@@ -31,6 +31,7 @@ from peerupgrade.agent.config import command_line, settings
 from peerupgrade.agent.notifying import notification_senders
 from peerupgrade.agent.output import output_log, program_output
 from peerupgrade.agent.probes import health_probes
+from peerupgrade.agent.probes.http_requests import Answer, Chain
 from peerupgrade.base.reading import declarations, texts
 from peerupgrade.base.wording import foreign_text, secrecy
 from peerupgrade.cli.test import load_progress
@@ -161,7 +162,7 @@ async def the_last_words_of_a_program():
 @case(health_probes)
 def the_answer_to_a_probe():
     body = f'{{"error": "{TEXT}"}}'.encode()
-    return health_probes._refusal("http://app", SimpleNamespace(status=401), body)
+    return health_probes._refusal("http://app", Chain((Answer(401, {}, body),)))
 
 
 # --- settings, errors and the command line --------------------------------------------------------

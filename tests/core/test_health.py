@@ -14,7 +14,13 @@ from peerupgrade.core.messages.effects import CallStore, PersistedState, RunProb
 from peerupgrade.core.messages.inputs import InstalledChanged, Probed, ProgramState, Start
 from peerupgrade.core.messages.replies import Admitted, View
 from peerupgrade.core.messages.timers import Timers
-from peerupgrade.core.model.member import NOTHING_SEEN, Health, HealthState, MembershipState
+from peerupgrade.core.model.member import (
+    NOTHING_SEEN,
+    Health,
+    HealthState,
+    MembershipState,
+    ProbeAnswer,
+)
 from peerupgrade.core.node import MastershipConfig, NodeCore
 from tests.core.builders import V, record
 from tests.support.values import replace
@@ -324,3 +330,38 @@ def test_a_healthy_program_has_a_note_while_its_latest_probe_has_failed():
     assert made.membership.health == Health(HEALTHY, "refused")
     look(made, "")
     assert made.membership.health == Health(HEALTHY)
+
+
+def reported_answers(made, now, text, *, proves_nothing=False):
+    """The texts that the store is to have after a passed probe with this answer."""
+    answer = ProbeAnswer("health_url", text, proves_nothing)
+    made.handle(now, Probed(made._probe_number, "", (answer,)))
+    return [one.text for one in made.membership.health.answers]
+
+
+def test_an_answer_that_differs_each_time_is_not_reported_again():
+    made = prober(successes=1)
+    made.reset()
+    assert [reported_answers(made, 60.0 * at, str(at)) for at in range(3)] == [["0"]] * 3
+    assert reported_answers(made, 180.0, "2") == ["2"]
+
+
+def test_a_probe_that_begins_or_ceases_to_prove_nothing_is_reported_at_once():
+    made = prober(successes=1)
+    made.reset()
+    reported_answers(made, 0.0, "status 200")
+    assert reported_answers(made, 0.1, "status 301", proves_nothing=True) == ["status 301"]
+    assert reported_answers(made, 0.2, "status 200") == ["status 200"]
+
+
+@pytest.mark.parametrize("change", [None, STARTED, EXITED, STOPPED])
+def test_the_answers_of_a_replaced_program_are_forgotten(change):
+    made = prober(successes=1)
+    made.supervision = Supervision()
+    made.reset()
+    assert reported_answers(made, 0.0, "status 301", proves_nothing=True)
+    if change is None:
+        made.reset()
+    else:
+        made.program_changed(0.1, change, "")
+    assert made.membership.health.answers == ()

@@ -8,7 +8,7 @@ import signal
 from contextlib import suppress
 from difflib import get_close_matches
 
-from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.base.wording.secrecy import masked, without_queries
 from peerupgrade.errors import ConfigError
 
 UNKNOWN_STATUS = 256  # one more than the highest exit status
@@ -23,16 +23,17 @@ _TYPOGRAPHIC = re.compile(r"(?<!\S)[–—](?=\w)|(?<= -c )[“”„‘’]")  
 
 def command_label(setting: str, command: str) -> str:
     """Return how messages name a command: by its setting and its text, without secrets."""
-    return masked(f"{setting} {command!r}")
+    return masked(f"{setting} {without_queries(command)!r}")
 
 
 def split_command(where: str, command: str) -> list[str]:
     """Split a command as a shell would; raise `ConfigError` if it is invalid or needs one."""
     problem = _NEEDS_SHELL.search(_QUOTED.sub("''", command))
     if problem is not None:
+        quoted = masked(shlex.quote(without_queries(command)))
         raise ConfigError(
             f"{where} has {problem.group()!r}, but it runs without a shell",
-            hint=f"use sh -c {masked(shlex.quote(command))}, or quote it if it is an argument",
+            hint=f"use sh -c {quoted}, or quote it if it is an argument",
         )
     problem = _TYPOGRAPHIC.search(_QUOTED.sub("''", command))
     if problem is not None:

@@ -293,7 +293,8 @@ def warnings(options: Mapping[str, Any]) -> Iterator[str]:
             yield f"{variable} is empty and counts as not given"
         elif value != os.environ[variable].strip():
             yield f"{variable} has quotes around its value, which are ignored"
-        if _has_items(known[variable].name):
+        is_secret = known[variable].name == "probe_headers"  # a warning would quote its values
+        if _has_items(known[variable].name) and not is_secret:
             yield from texts.readings(variable, texts.unquoted_words(value))
     for name, given in options.items():
         if _is_empty(name, given) and not _is_turned_off(name, given):

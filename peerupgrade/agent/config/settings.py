@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Annotated, Literal, TypeAlias
@@ -28,6 +29,10 @@ PROGRAM = "Program"
 HEALTH = "Health of the program"
 UPGRADE = "Steps of a node upgrade"
 NOTIFICATIONS = "Notifications"
+
+HEADER_PREFIX = "header:"  # in `version_field`
+_HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+_SECRET_CHARS_MIN = 8
 
 _Url: TypeAlias = Annotated[
     str, Meta(pattern="^(https?://.+)?$", examples=["http://HOST:PORT/PATH"])
@@ -189,9 +194,9 @@ class AgentSettings:
         _Url,
         about(
             PROGRAM,
-            "URL of the version that the program runs, as text or as JSON with the key version. If"
-            " it is not the installed version, the program is unhealthy and the acting version does"
-            " not rise.",
+            "URL of the version that the program runs, as text or as JSON with the key version; see"
+            " also version_field. If it is not the installed version, the program is unhealthy and"
+            " the acting version does not rise.",
         ),
     ] = ""
     version_command: Annotated[
@@ -202,11 +207,35 @@ class AgentSettings:
             instead_of="version_url",
         ),
     ] = ""
+    version_field: Annotated[
+        str,
+        about(
+            PROGRAM,
+            "Where the version is in the answer to version_url or version_command: a field of JSON,"
+            " such as build.version, or a header, such as header:X-Version.",
+            level=levels.ANY,
+        ),
+    ] = ""
 
     health_url: Annotated[
         _Url,
-        about(HEALTH, "URL that answers with a status from 200 to 399 if the program is healthy."),
+        about(
+            HEALTH,
+            "URL that answers with a status from 200 to 399 if the program is healthy. Redirects"
+            " within its origin are followed, and must not end in a status of 500 or more.",
+        ),
     ] = ""
+    probe_headers: Annotated[
+        Mapping[str, str],
+        Meta(max_length=32, title="headers with their values"),
+        about(
+            HEALTH,
+            "Headers that are sent to health_url and version_url, such as Host and"
+            " X-Forwarded-Proto.",
+            secret=True,
+            level=levels.ANY,
+        ),
+    ] = field(default_factory=dict, repr=False)
     health_address: Annotated[
         str, about(HEALTH, "HOST:PORT that accepts TCP connections if the program is healthy.")
     ] = ""
@@ -413,6 +442,45 @@ class AgentSettings:
             _check_url(where, url)
         for where, command in self.commands():
             split_command(command_label(where, command), command)
+        self._check_probes()
+
+    def _check_probes(self) -> None:
+        if self.version_field.startswith(HEADER_PREFIX) and self.version_command:
+            raise ConfigError(
+                "version_field names a header, but version_command prints none",
+                hint="use version_url, or name a field of JSON",
+            )
+        if self.version_field and not (self.version_url or self.version_command):
+            raise ConfigError(
+                "version_field is given without a version probe",
+                hint="give version_url or version_command",
+            )
+        for name, value in self.probe_headers.items():
+            if not (_HEADER_NAME.fullmatch(name) and value.replace("\t", " ").isprintable()):
+                raise ConfigError(
+                    "probe_headers has a name or a value that HTTP does not allow",
+                    hint='give each on one line, as in probe_headers = {Host = "example.org"}',
+                )
+        has_user = any("@" in urlsplit(url).netloc for url in (self.health_url, self.version_url))
+        if has_user and "authorization" in map(str.lower, self.probe_headers):
+            raise ConfigError(
+                "probe_headers has Authorization, and the URL of a probe has a user",
+                hint="remove one of them",
+            )
+
+    def probe_secrets(self) -> Iterator[str]:
+        """Yield the secrets that probes send, which the program may repeat in its log or answers.
+
+        Host names, schemes and short values are left out, because masking "https" or "1" in every
+        text would make messages unreadable.
+        """
+        for _, url in self._urls():
+            if query := urlsplit(url).query:
+                yield f"?{query}"
+        for name, value in self.probe_headers.items():
+            if name.lower() != "host" and not name.lower().startswith("x-forwarded-"):
+                texts = (value, value.rpartition(" ")[2])  # also the token after "Bearer"
+                yield from (text for text in texts if len(text) >= _SECRET_CHARS_MIN)
 
     def _urls(self) -> Iterator[tuple[str, str]]:
         yield from ((name, getattr(self, name)) for name in DECLARED if name.endswith("_url"))

@@ -15,6 +15,7 @@ from msgspec import Struct
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.settings import AgentSettings, CheckSettings
 from peerupgrade.agent.probes.health_probes import check_url, fetch
+from peerupgrade.agent.probes.http_requests import Request
 from peerupgrade.core.model.checks import Check
 from peerupgrade.errors import ConfigError, UnavailableError
 from peerupgrade.runtime.program.upgrade_checks import Measure
@@ -52,7 +53,7 @@ async def _measure(table: CheckSettings, timeout_s: float, node: str) -> float:
         return await _ask_prometheus(table.prometheus, table.query.replace(_NODE, node))
     if table.url:  # the mean of these samples is the success ratio
         try:
-            await check_url(table.url.replace(_NODE, node), timeout_s=timeout_s)
+            await check_url(Request(table.url.replace(_NODE, node)), timeout_s)
         except UnavailableError:
             return 0.0
         return 1.0

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager, suppress
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import partial
-from socket import socket
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
-from urllib.parse import urlsplit
+from typing import TypeAlias
+from urllib.parse import urlencode, urlsplit
 
 import msgspec
 
@@ -16,58 +16,53 @@ from peerupgrade.adapters.listening import tcp_listeners
 from peerupgrade.agent.commands.command_runs import ask_program
 from peerupgrade.agent.config.command_line import command_label
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.base.reading import bounded
-from peerupgrade.base.reading.texts import decode, plain
-from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.agent.probes.http_requests import Answer, Chain, NoAnswerError, Request, port_of
+from peerupgrade.agent.probes.version_answers import (
+    field_advice,
+    header_of,
+    no_version,
+    quoted,
+    version_in,
+    version_in_header,
+)
+from peerupgrade.base.reading.texts import decode
+from peerupgrade.base.wording.secrecy import masked, shown_url
 from peerupgrade.core.model.probing import Probing
-from peerupgrade.errors import ConfigError, UnavailableError
-from peerupgrade.runtime.program.health_checks import HealthCheck
+from peerupgrade.core.model.schemes import Scheme
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import ConfigError, ProgramError, UnavailableError, VersionError
+from peerupgrade.runtime.program.calling import answering_within
+from peerupgrade.runtime.program.health_checks import Probe, Received
 from peerupgrade.settings import is_loopback, split_address
 
-if TYPE_CHECKING:
-    from aiohttp import ClientResponse
+ReadRunning: TypeAlias = Callable[..., Awaitable[str]]  # its optional argument is a `Received`
 
-
-Connect: TypeAlias = Callable[[tuple[Any, ...]], socket]
-
+_SUCCESS = range(200, 300)
 _HEALTHY = range(200, 400)
-_PORTS = {"http": 80, "https": 443}
+_SERVER_ERROR = 500
 _ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
-_ERROR_BYTES_MAX, _ERROR_CHARS_MAX = 1 << 16, 300
+_ERROR_CHARS_MAX = 300
+_ONE_WORD = re.compile(r"[\w.+!~:-]+")
 
 
-class Route(NamedTuple):
-    """Overrides where the HTTP request of a probe is sent, for example to a release under test.
+def health_checks(settings: AgentSettings) -> list[Probe]:
+    """Return a probe for each of `health_url`, `health_address` and `health_command` that is set.
 
-    Attributes:
-        target: The path of a Unix socket, or a host and port, that gets the request as plain HTTP.
-            With None, the URL decides.
-        connect: Creates the TCP socket for the request. It is not used for a Unix socket.
+    An invalid address raises `ConfigError`.
     """
-
-    target: str | tuple[str, int] | None = None
-    connect: Connect | None = None
-
-
-_DIRECT = Route()
-
-
-def health_checks(settings: AgentSettings) -> list[HealthCheck]:
-    """Return a check for each of `health_url`, `health_address` and `health_command` that is set.
-
-    A check raises an error if the program is unhealthy. An invalid address raises `ConfigError`.
-    """
-    checks: list[HealthCheck] = []
+    probes, timeout_s = [], settings.health_timeout_s
     if settings.health_url:
-        checks.append(partial(check_url, settings.health_url))
+        request = Request(settings.health_url, settings.probe_headers)
+        probes.append(Probe("health_url", partial(check_url, request, timeout_s)))
     if settings.health_address:
-        checks.append(partial(_check_address, *split_address(settings.health_address)))
-    if settings.health_command:
-        checks.append(partial(check_command, settings.health_command, settings.health_timeout_s))
-    return checks
+        address = split_address(settings.health_address)
+        probes.append(Probe("health_address", partial(_probe_address, *address, timeout_s)))
+    if command := settings.health_command:
+        probes.append(Probe("health_command", partial(_probe_command, command, timeout_s)))
+    return probes
 
 
-def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[HealthCheck]:
+def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[Probe]:
     """Make a health check that calls `report` when the program was restarted from outside.
 
     Ordinary health probes can miss a short restart. This check notices it, because the probed port
@@ -79,14 +74,14 @@ def restart_checks(settings: AgentSettings, report: Callable[[], None]) -> list[
         addresses.append(split_address(settings.health_address))
     known = {port: set[str]() for host, port in addresses if port and is_loopback(host)}
 
-    async def check() -> None:
+    async def check(_: Received) -> None:
         before = dict(known)
         for port, sockets in before.items():
             known[port] = await asyncio.to_thread(_listeners, port) or sockets
         if any(sockets and sockets.isdisjoint(known[port]) for port, sockets in before.items()):
             report()
 
-    return [check] if known and not settings.run else []
+    return [Probe("", check)] if known and not settings.run else []
 
 
 def _listeners(port: int) -> set[str]:
@@ -95,15 +90,39 @@ def _listeners(port: int) -> set[str]:
     return {inode for inode, address in addresses.items() if address.endswith(f":{port:04X}")}
 
 
-def running_version(settings: AgentSettings) -> Callable[[], Awaitable[str]] | None:
+def running_version(settings: AgentSettings) -> ReadRunning | None:
     """Make a function that asks the program for its version; None if that is not configured."""
     if settings.version_url:
-        return partial(_version_at, settings.version_url)
-    if settings.version_command:
-        return partial(
-            version_by, "version_command", settings.version_command, settings.health_timeout_s
+        return partial(_version_at_url, settings)
+    return partial(_version_by_command, settings) if settings.version_command else None
+
+
+async def check_running(
+    read: ReadRunning, scheme: Scheme, installed: Version, received: Received
+) -> None:
+    """Raise `ConfigError` unless the program, which `read` asks, runs the installed version.
+
+    Without this check, the acting version could rise to a release that was installed but never
+    started (rule R33).
+    """
+    text = await read(received)
+    try:
+        running = scheme.parse(text)
+    except VersionError as error:
+        received.text = f"{quoted(text)}, which is no version"
+        try:
+            running = scheme.parse(re.sub(r"^[vV](?=[0-9])", "", text))  # as in a tag of Git
+        except VersionError:
+            raise ConfigError(
+                f"the program has answered {quoted(text)} when it was asked for its version",
+                hint=f"{error.hint}; if another part of the answer has it, set version_field",
+            ) from None
+    received.text = f"version {text}"
+    if running != installed:
+        raise ConfigError(
+            f"the program runs {text}, but {installed} is installed",
+            hint="restart it; if that does not help, another process may still hold its port",
         )
-    return None
 
 
 def probing(settings: AgentSettings) -> Probing:
@@ -120,96 +139,117 @@ def probing(settings: AgentSettings) -> Probing:
     )
 
 
-def port_of(url: str) -> int | None:
-    """Return a URL's port; None if it names none, and is neither `http` nor `https`."""
-    split_url = urlsplit(url)
-    return split_url.port or _PORTS.get(split_url.scheme)
-
-
-async def check_url(url: str, *, timeout_s: float | None = None, route: Route = _DIRECT) -> None:
+async def check_url(request: Request, timeout_s: float, received: Received | None = None) -> None:
     """Raise `UnavailableError` unless a URL answers in time with a status from 200 to 399.
 
-    The body is not read, because it may be endless. `route` can send the request to another socket
-    than the URL names.
+    After a redirect, only a status of 500 or more is a failure. Many working programs redirect to
+    a page that a probe may not see, or that only their proxy serves. Such a probe passes, but
+    `received` notes that it proves nothing.
     """
-    async with _answer_of(url, timeout_s=timeout_s, route=route) as answer:
-        if answer.status not in _HEALTHY:
-            raise _refusal(url, answer)
+    received = received or Received()
+    chain = await _send(request, timeout_s, received)
+    if chain.answers[0].status not in _HEALTHY or chain.status >= _SERVER_ERROR:
+        raise _refusal(request.url, chain)
+    received.proves_nothing = chain.status not in _SUCCESS
+
+
+async def _send(request: Request, timeout_s: float, received: Received) -> Chain:
+    try:
+        chain = await request.send(timeout_s)
+    except NoAnswerError as error:
+        received.text = error.received
+        raise
+    received.text = chain.summary
+    return chain
 
 
 async def fetch(url: str, **parameters: str) -> str:
-    """Return the text at a URL, which is requested with `parameters` as its query string.
+    """Return the text at a URL, which is requested with `parameters` added to its query string.
 
     Raises:
         UnavailableError: The connection failed, or there was an error status.
         ConfigError: The text is too long.
     """
-    async with _answer_of(url, parameters) as answer:
-        chunks = answer.content.iter_any()
-        if answer.status not in _HEALTHY:
-            raise _refusal(url, answer, await bounded.beginning(chunks, _ERROR_BYTES_MAX))
-        try:
-            return decode(await bounded.joined(chunks, _ANSWER_BYTES_MAX), "replace")
-        except bounded.TooLargeError:
-            raise ConfigError(
-                f"{url} returned more than {_ANSWER_BYTES_MAX:,} bytes",
-                hint="give a URL or a query with a shorter answer",
-            ) from None
+    asked = f"{url}{'&' if '?' in url else '?'}{urlencode(parameters)}" if parameters else url
+    chain = await Request(asked, body_bytes=_ANSWER_BYTES_MAX + 1).send()
+    if chain.status not in _SUCCESS:
+        raise _refusal(url, chain)
+    return _text_of(url, chain.answers[-1])
 
 
-def _refusal(url: str, answer: ClientResponse, body: bytes = b"") -> UnavailableError:
+def _text_of(url: str, answer: Answer) -> str:
+    if len(answer.body) > _ANSWER_BYTES_MAX:
+        raise ConfigError(
+            f"{shown_url(url)} returned more than {_ANSWER_BYTES_MAX:,} bytes",
+            hint="give a URL or a query with a shorter answer",
+        )
+    return decode(answer.body, "replace")
+
+
+def _refusal(url: str, chain: Chain) -> UnavailableError:
     """Build the error for a bad HTTP status, with the explanation that Prometheus may send."""
     said = ""
     with suppress(ValueError, RecursionError):
-        decoded = msgspec.json.decode(body)
+        decoded = msgspec.json.decode(chain.answers[-1].body)
         said = str(decoded.get("error") or "") if isinstance(decoded, dict) else ""
+    # The redirects are not in the message, by which a takeover compares the failures of releases.
+    redirects = f"it answered with {chain.summary}" if chain.answers[0].location else ""
     return UnavailableError(
-        f"{url} returned status {answer.status}", hint=masked(said)[:_ERROR_CHARS_MAX]
+        f"{shown_url(url)} returned status {chain.status}",
+        hint=masked(said)[:_ERROR_CHARS_MAX] or redirects,
     )
 
 
-@asynccontextmanager
-async def _answer_of(
-    url: str,
-    parameters: Mapping[str, str] | None = None,
-    *,
-    timeout_s: float | None = None,
-    route: Route = _DIRECT,
-) -> AsyncGenerator[ClientResponse]:
-    import aiohttp
+async def _version_at_url(settings: AgentSettings, received: Received | None = None) -> str:
+    """Return the version at `version_url`. A redirect that leads to no version is an error."""
+    url, field, received = settings.version_url, settings.version_field, received or Received()
+    headers, timeout_s = settings.probe_headers, settings.health_timeout_s
+    if header := header_of(field):
+        return await version_in_header_at(Request(url, headers), header, timeout_s, received)
+    request = Request(url, headers, body_bytes=_ANSWER_BYTES_MAX + 1)
+    chain = await _send(request, timeout_s, received)
+    for answer in chain.answers:
+        version = version_in(_text_of(url, answer), field) if answer.status in _HEALTHY else ""
+        # The body of a redirect is usually a sentence for people, but it may be the version.
+        if version and (not answer.location or _ONE_WORD.fullmatch(version)):
+            return version
+    if chain.status not in _SUCCESS:
+        raise _refusal(url, chain)
+    received.text += ", without a version"
+    last = chain.answers[-1]
+    raise no_version(shown_url(url), _text_of(url, last), field, last.headers)
 
-    asked, headers = url, {}
-    if route.target is not None:  # as a proxy would pass it on
-        split_url = urlsplit(url)
-        user, at, headers["Host"] = split_url.netloc.rpartition("@")
-        host, port = ("localhost", 80) if isinstance(route.target, str) else route.target
-        place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        asked = split_url._replace(scheme="http", netloc=user + at + place).geturl()
-    connector = (
-        aiohttp.UnixConnector(route.target)
-        if isinstance(route.target, str)
-        else aiohttp.TCPConnector(socket_factory=route.connect)
+
+async def version_in_header_at(
+    request: Request, header: str, timeout_s: float, received: Received
+) -> str:
+    """Return the version in a header of the answer, or raise `UnavailableError`.
+
+    The header may come with a redirect or a refusal, as that of Jenkins does without a login.
+    """
+    chain = await _send(request, timeout_s, received)
+    if chain.status >= _SERVER_ERROR:
+        raise _refusal(request.url, chain)
+    for answer in reversed(chain.answers):
+        if version := version_in_header(answer.headers.get(header, "")):
+            return version
+    received.text += f", without the header {header}"
+    raise UnavailableError(
+        f"{shown_url(request.url)} returned status {chain.status} without the header {header}",
+        hint=field_advice("", chain.answers[-1].headers),
     )
-    timeout = aiohttp.ClientTimeout(timeout_s)
-    try:
-        async with (
-            aiohttp.ClientSession(connector=connector, timeout=timeout) as session,
-            session.get(asked, params=parameters, headers=headers, allow_redirects=False) as answer,
-        ):
-            yield answer
-    except aiohttp.ClientConnectorCertificateError as error:
-        why = getattr(error.certificate_error, "verify_message", error)
-        raise UnavailableError(
-            f"the certificate of {url} is not trusted: {why}",
-            hint="name the file of its authority in SSL_CERT_FILE, or ask with a command instead:"
-            " curl -fksS URL",
-        ) from error
-    except (aiohttp.ClientError, TimeoutError) as error:
-        raise UnavailableError(f"{url} does not answer", hint=str(error)) from error
 
 
-async def _version_at(url: str) -> str:
-    return _version_in(await fetch(url), url)
+async def _version_by_command(settings: AgentSettings, received: Received | None = None) -> str:
+    command, field = settings.version_command, settings.version_field
+    received = received or Received()
+    text = await _ask(
+        "version_command", command, settings.health_timeout_s, received, "the version"
+    )
+    if version := version_in(text, field):
+        return version
+    received.text = f"{quoted(text)}, without a version"
+    raise no_version(command_label("version_command", command), text, field, None)
 
 
 async def version_by(
@@ -219,29 +259,40 @@ async def version_by(
     text = await ask_program(
         setting, command, timeout_s=timeout_s, variables=variables, answer="the version"
     )
-    return _version_in(text, command_label(setting, command))
+    if version := version_in(text):
+        return version
+    raise ConfigError(
+        f"{command_label(setting, command)} returned {quoted(text)} instead of a version",
+        hint='return the version alone, or JSON such as {"version": "2.0"}',
+    )
 
 
-def _version_in(text: str, where: str) -> str:
-    """Read a version from plain text or the JSON key `version`, or raise `ConfigError`."""
-    version: object = plain(text)
-    with suppress(msgspec.DecodeError, RecursionError):
-        decoded = msgspec.json.decode(text)
-        version = decoded.get("version") if isinstance(decoded, dict) else version
-    if not isinstance(version, str) or not version or "\n" in version:
-        raise ConfigError(
-            f"{where} returned {text[:60]!r} instead of a version",
-            hint='return the version alone, or JSON such as {"version": "2.0"}',
-        )
-    return version
+async def _probe_address(host: str, port: int, timeout_s: float, received: Received) -> None:
+    received.text = "no connection"
+    async with answering_within(timeout_s):
+        try:
+            _, writer = await asyncio.open_connection(host, port)
+        except OSError as error:
+            raise UnavailableError(f"nothing listens on {host}:{port}", hint=str(error)) from error
+        writer.close()
+    received.text = "a connection"
 
 
-async def _check_address(host: str, port: int) -> None:
+async def _probe_command(command: str, timeout_s: float, received: Received) -> None:
+    await _ask("health_command", command, timeout_s, received)
+    received.text = "exit status 0"
+
+
+async def _ask(
+    setting: str, command: str, timeout_s: float, received: Received, answer: str = ""
+) -> str:
+    """Run the command of a probe with `ask_program`, and note in `received` how it has failed."""
     try:
-        _, writer = await asyncio.open_connection(host, port)
-    except OSError as error:
-        raise UnavailableError(f"nothing listens on {host}:{port}", hint=str(error)) from error
-    writer.close()
+        async with answering_within(timeout_s):
+            return await ask_program(setting, command, timeout_s=timeout_s, answer=answer)
+    except ProgramError as error:
+        received.text = error.message.replace(command_label(setting, command), "the command")
+        raise
 
 
 async def check_command(command: str, timeout_s: float) -> None:

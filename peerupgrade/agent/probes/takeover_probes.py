@@ -24,8 +24,12 @@ from pathlib import Path
 
 from peerupgrade.adapters.listening import ListeningSockets, is_path, temporary_path
 from peerupgrade.agent.config.settings import AgentSettings
-from peerupgrade.agent.probes.health_probes import Route, check_command, check_url, port_of
+from peerupgrade.agent.probes.health_probes import check_command, check_url, version_in_header_at
+from peerupgrade.agent.probes.http_requests import Request, Route, port_of
+from peerupgrade.agent.probes.version_answers import header_of
+from peerupgrade.base.wording.secrecy import shown_url
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
+from peerupgrade.runtime.program.health_checks import Received
 
 log = logging.getLogger("peerupgrade")
 
@@ -118,7 +122,7 @@ class TakeoverProbes:
             log.warning(
                 "the new release takes over without its probe, because the serving one does not"
                 " answer %s at the sockets of run_listen either",
-                url,
+                shown_url(url),
             )
 
     async def _passes_at(self, url: str, address: str) -> bool:
@@ -142,4 +146,9 @@ class TakeoverProbes:
         return True
 
     async def _ask(self, url: str, route: Route) -> None:
-        await check_url(url, timeout_s=self._settings.health_timeout_s, route=route)
+        settings = self._settings
+        request = Request(url, settings.probe_headers, route)
+        if url != settings.health_url and (header := header_of(settings.version_field)):
+            await version_in_header_at(request, header, settings.health_timeout_s, Received())
+        else:
+            await check_url(request, settings.health_timeout_s)

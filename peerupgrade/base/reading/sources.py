@@ -80,17 +80,24 @@ def from_variables(
             value = [texts.plain(item) for item in texts.items(text)]
         elif get_origin(declared.plain) is Mapping:
             words = split_pairs(variable, text)
-            value = {key: texts.plain(word) for key, word in pairs(words, variable).items()}
+            by_key = pairs(words, variable, hidden=declared.hidden)
+            value = {key: texts.plain(word) for key, word in by_key.items()}
         values[name] = checked(declared, value, variable, strict=False)
     return values
 
 
-def pairs(words: Iterable[str], where: str) -> dict[str, str]:
-    """Convert KEY=VALUE words to a dictionary. `where` names their source in error messages."""
+def pairs(words: Iterable[str], where: str, *, hidden: bool = False) -> dict[str, str]:
+    """Convert KEY=VALUE words to a dictionary.
+
+    An error names their source by `where`, and the wrong word unless the words are `hidden`.
+    """
     by_key = {}
     for word in words:
         key, equals, value = word.partition("=")
         if not key or not equals:
+            if hidden:
+                hint = 'give KEY=VALUE, or KEY="VALUE" if the value has spaces'
+                raise ConfigError(f"{where} has a word that is not a pair", hint=hint)
             raise ConfigError(f"{where} is {word!r}", hint="give KEY=VALUE")
         by_key[key] = value
     return by_key

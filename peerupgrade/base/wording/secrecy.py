@@ -59,6 +59,9 @@ _PATTERNS = (
 # Every text in which one of the patterns finds something also contains one of these.
 _HINTS = re.compile("@|-u|auth|bearer|cookie|credential|key|pass|pwd|secret|token", re.IGNORECASE)
 
+_QUERY = re.compile(r"(\bhttps?://[^\s?]{1,2000}\?)[^\s\"'<>]+", re.IGNORECASE)
+_USER = re.compile(r"^([^/?#]*//)[^/?#]*@")
+
 _configured: set[str] = set()
 
 
@@ -79,6 +82,16 @@ def masked(text: str) -> str:
         for pattern, becomes in _PATTERNS:
             text = re.sub(pattern, becomes, text, flags=re.IGNORECASE | re.DOTALL)
     return text
+
+
+def shown_url(url: str) -> str:
+    """Mask the user, password, query and fragment of a URL, which may be relative or invalid."""
+    return re.sub(r"([?#;]).+", rf"\1{MASK}", _USER.sub(rf"\1{MASK}@", url), flags=re.DOTALL)
+
+
+def without_queries(text: str) -> str:
+    """Mask the query of each HTTP URL in a text, because a key in it may have any name."""
+    return _QUERY.sub(rf"\1{MASK}", text)
 
 
 def hides_variables(function: Callable[_P, _T]) -> Callable[_P, _T]:

@@ -15,7 +15,8 @@ Theory of operation: there are three sources, and the worst result counts.
 
 The node reports to the store when the state changes, and when the probes of a healthy program begin
 or cease to fail. A new message for the same state is reported less often, because messages may
-differ each time.
+differ each time. So may the answers to probes, which are reported only once they repeat. That a
+probe proves nothing is reported at once, because screens must then stop relying on it.
 
 After the program was replaced, its health is unknown and pending probes are ignored.
 """
@@ -35,7 +36,7 @@ from peerupgrade.core.messages.effects import Effect, Emit, RunProbes, Timer
 from peerupgrade.core.messages.inputs import Probed, ProcessSeen, ProgramChanged, ProgramState
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
-from peerupgrade.core.model.member import Health, HealthState
+from peerupgrade.core.model.member import Health, HealthState, ProbeAnswer
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 
@@ -76,6 +77,8 @@ class Prober:
     _failures: int = 0  # consecutive failed probes
     _successes: int = 0
     _answers: tuple[bool, ...] = ()  # the latest probe results, from the first success on
+    _received: tuple[ProbeAnswer, ...] = ()  # what the probes have last received from the program
+    _is_repeated: bool = False  # whether they have received the same the time before
     _probe_state: HealthState = HealthState.UNKNOWN
     _probe_note: str = ""
     _probe_error: str = ""  # the error of the last failed probe
@@ -103,7 +106,7 @@ class Prober:
         if self.probing is None and self.supervision is None:
             return []
         self._failures = self._successes = self.exits = 0
-        self._answers, self._has_answered = (), False
+        self._answers, self._received, self._has_answered = (), (), False
         self._probe_state, self._probe_note = HealthState.UNKNOWN, ""
         self.membership.health = self._current_health(self.membership.now_s)
         return self.send_probe() if self.probing is not None else []
@@ -111,8 +114,8 @@ class Prober:
     def handle(self, now: float, event: Probed | ProgramChanged | ProcessSeen) -> list[Effect]:
         """Update the program's health after a health probe, or after it started or stopped."""
         match event:
-            case Probed(call, error):
-                return self.probe_answered(now, call, error)
+            case Probed(call, error, received):
+                return self.probe_answered(now, call, error, received)
             case ProgramChanged(state, detail):
                 return self.program_changed(now, state, detail)
             case ProcessSeen(report):
@@ -131,13 +134,16 @@ class Prober:
         self._probe_number += 1
         return [RunProbes(self._probe_number)]
 
-    def probe_answered(self, now: float, call: int, error: str) -> list[Effect]:
+    def probe_answered(
+        self, now: float, call: int, error: str, received: tuple[ProbeAnswer, ...] = ()
+    ) -> list[Effect]:
         """Record the result of the latest health probe; `error` is "" if it succeeded."""
         probing = self.probing
         # A late answer to an earlier probe may come from a program that was replaced since.
         # mutant: health late
         if probing is None or self.membership.health is None or call != self._probe_number:
             return []
+        self._is_repeated, self._received = received == self._received, received
         self._failures = self._failures + 1 if error else 0
         self._successes = 0 if error else self._successes + 1
         self._has_answered = self._has_answered or not error
@@ -222,7 +228,7 @@ class Prober:
             self.restarts += 1
             return self._report_change(now)
         began_s, self._runs_since_s = self._runs_since_s, None
-        self._has_answered = False
+        self._has_answered, self._received = False, ()
         match state:
             case ProgramState.EXITED:
                 self._exited_after_s = now - began_s if began_s is not None else 0.0
@@ -320,7 +326,10 @@ class Prober:
         unhealthy = [result for result in results if result[0] is HealthState.UNHEALTHY]
         by_checks = unhealthy == [self._check_result]
         awaits_hooks = required and self._may_await_hooks(results)
-        return Health(state, note, required, self.restarts, by_checks, self._down_in, awaits_hooks)
+        down_in, answers = self._down_in, self._received
+        return Health(
+            state, note, required, self.restarts, by_checks, down_in, awaits_hooks, answers
+        )
 
     def _may_await_hooks(self, results: list[tuple[HealthState, str]]) -> bool:
         """True if only the probes fail, so that the program may be waiting for a `before` hook.
@@ -351,6 +360,8 @@ class Prober:
 
         Changed details of a program that is not healthy are sent only from time to time.
         """
+        if self._are_answers_due(now, known.answers, health.answers):
+            return True
         is_same = (health.note or known.note, health.restarts) == (known.note, known.restarts)
         if known.state is HealthState.HEALTHY:
             # A slot may be waiting for a restart (R29), and a rollout for a successful probe (R64).
@@ -358,6 +369,20 @@ class Prober:
         if (health.by_checks, health.awaits_hooks) != (known.by_checks, known.awaits_hooks):
             return True
         return not is_same and (not known.note or now >= self._reported_s + _NOTE_INTERVAL_S)
+
+    def _are_answers_due(
+        self, now: float, known: tuple[ProbeAnswer, ...], answers: tuple[ProbeAnswer, ...]
+    ) -> bool:
+        """True if a change in what the probes have received is worth a report of its own."""
+        if answers == known:
+            return False
+        if not answers or _proving_nothing(answers) != _proving_nothing(known):
+            return True
+        return self._is_repeated and now >= self._reported_s + _NOTE_INTERVAL_S
+
+
+def _proving_nothing(answers: tuple[ProbeAnswer, ...]) -> list[str]:
+    return [answer.setting for answer in answers if answer.proves_nothing]
 
 
 WORSE = {HealthState.HEALTHY: 0, HealthState.UNKNOWN: 1, HealthState.UNHEALTHY: 2}

@@ -126,7 +126,8 @@ def reported_health(
         return health
     if record.bake is not None and record.bake.is_over:
         return health
-    return Health(HealthState.UNKNOWN, BAKE_NOTE, required=True)
+    answers = health.answers if health else ()
+    return Health(HealthState.UNKNOWN, BAKE_NOTE, required=True, answers=answers)
 
 
 def make_report(

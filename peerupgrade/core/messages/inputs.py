@@ -21,7 +21,7 @@ from peerupgrade.core.messages.replies import Reply
 from peerupgrade.core.messages.requests import Conversion
 from peerupgrade.core.model.checks import Check, Sample
 from peerupgrade.core.model.hooks import Job
-from peerupgrade.core.model.member import ProcessReport
+from peerupgrade.core.model.member import ProbeAnswer, ProcessReport
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.versions import Version
 
@@ -209,6 +209,7 @@ class Probed(Struct, frozen=True):
 
     call: int
     error: str = ""
+    answers: tuple[ProbeAnswer, ...] = ()
 
 
 class ChecksMeasured(Struct, frozen=True):

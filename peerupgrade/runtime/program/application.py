@@ -35,7 +35,6 @@ from peerupgrade.core.messages.inputs import (
     HooksDone,
     HooksFailed,
     Input,
-    Probed,
     StepOutcome,
     StillRunning,
     Switched,
@@ -323,7 +322,7 @@ class ApplicationRunner:
     async def _monitor(self, effect: RunProbes | MeasureChecks) -> None:
         application = self._application
         if isinstance(effect, RunProbes):
-            self._feed(Probed(effect.call, await application.health_checks.run()))
+            self._feed(await application.health_checks.probed(effect.call))
         else:
             samples = await application.upgrade_checks.measure(effect.node, effect.others)
             self._feed(ChecksMeasured(effect.call, samples))
