@@ -1,0 +1,61 @@
+"""The recipe for a Celery worker on the page about Django, with a real worker."""
+
+import sys
+
+import pytest
+
+from peerupgrade import Node, Settings
+from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.testing.child import Child
+from tests.guide.blocks import blocks
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.asyncio
+
+CLUSTER = """
+from peerupgrade import Node, Settings
+
+node = Node(Settings.from_env(cluster="shop", ephemeral=True))
+"""
+TASKS = """
+import celery_member
+from celery import Celery
+from celery.signals import worker_ready
+from cluster import node
+
+app = Celery(broker="memory://")
+
+
+@app.task
+@node.guard_sync()
+def greet():
+    print(f"has worked at {node.acting}")
+
+
+@worker_ready.connect
+def send(**_):
+    greet.delay()
+"""
+
+
+@pytest.mark.parametrize(("installed", "works"), [("2.0", True), ("1.0", False)])
+async def test_a_worker_takes_tasks_only_if_it_is_admitted(tmp_path, installed, works):
+    (recipe,) = (block for block in blocks("django") if block.file == "celery_member.py")
+    for name, text in {recipe.file: recipe.text, "cluster.py": CLUSTER, "tasks.py": TASKS}.items():
+        (tmp_path / name).write_text(text)
+    worker = Child("worker", tmp_path / "log")
+    async with EmbeddedServer(tmp_path / "store") as store:
+        common = {"cluster": "shop", "ephemeral": True, "quarantine_s": 0.0}
+        async with Node(Settings(store=store.url, installed="2.0", **common)):
+            await worker.launch(
+                [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--concurrency=1"],
+                {"PEERUPGRADE_STORE": store.url, "PEERUPGRADE_INSTALLED": installed},
+                tmp_path,
+            )
+            try:
+                await until(lambda: not worker.is_running or "has worked" in worker.text())
+                status = worker.status
+            finally:
+                await worker.end_all(grace_s=0)
+    expected = (None, "has worked at 2.0") if works else (1, "cannot join the cluster")
+    assert (status, expected[1] in worker.text()) == (expected[0], True), worker.text()
