@@ -35,7 +35,8 @@ tokens = "{directory}/tokens"
 keyring = "{directory}/keys"
 certificate = "{directory}/node.pem"
 certificate_key = "{directory}/node.key"
-health_url = "http://ann:c4n4ry-health_url@127.0.0.1:{closed}/"
+health_url = "http://ann:c4n4ry-health_url@127.0.0.1:{closed}/?k=c4n4ry-query"
+probe_headers.X-Key = "c4n4ry-probe_headers"
 version_url = "http://ann:c4n4ry-version_url@127.0.0.1:{closed}/"
 run = "sh -c 'sleep 1; exit 3' --password c4n4ry-run"
 on_acting_command = "sh -c 'echo token: c4n4ry-on_acting_command'"
@@ -57,7 +58,7 @@ at_most = 1
 
 [[checks]]
 name = "answers"
-url = "http://ann:c4n4ry-check-url@127.0.0.1:{closed}"
+url = "http://ann:c4n4ry-check-url@127.0.0.1:{closed}/?k=c4n4ry-check-query"
 at_least = 1
 
 [[checks]]

@@ -247,9 +247,15 @@ async def test_no_query_and_no_user_is_shown(setting, page):
     assert "hush" not in repr(await probed(**settings))  # now that nothing listens
 
 
-async def test_the_query_in_a_command_is_not_shown():
-    error, _ = await probed(health_command="false 'http://127.0.0.1/?k=hush'")
-    assert "http://127.0.0.1/?***" in error
+@pytest.mark.parametrize("url", ["http://127.0.0.1/?hush", "127.0.0.1:1/?k=hush"])
+async def test_the_query_in_a_command_is_not_shown(url):
+    error, _ = await probed(health_command=f"false '{url}'")
+    assert "/?***'" in error
+
+
+async def test_the_query_of_a_refused_url_is_not_shown():
+    with pytest.raises(ConfigError, match=r"health_url is 'localhost:1/\?\*\*\*'"):
+        AgentSettings(health_url="localhost:1/?k=hush")
 
 
 @pytest.mark.parametrize(
@@ -263,3 +269,12 @@ async def test_a_mistake_in_the_headers_does_not_show_them(monkeypatch, tmp_path
     except ConfigError as error:
         said = str(error)
     assert "hush" not in said + repr(list(warnings({})))
+
+
+async def test_a_secret_that_the_program_repeats_is_known_as_one():
+    own = AgentSettings(
+        health_url="http://127.0.0.1/up?k=1",
+        version_command="curl 127.0.0.1/v?k=2",
+        probe_headers={**PROXIED, "X-Probe": "1", "X-Auth": "Key hush-hush"},
+    )
+    assert set(own.probe_secrets()) == {"?k=1", "?k=2", "Key hush-hush", "hush-hush"}

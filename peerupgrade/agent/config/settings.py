@@ -19,7 +19,7 @@ from peerupgrade.base.reading.declarations import (
     check_all,
     declarations,
 )
-from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.base.wording.secrecy import masked, queries_in
 from peerupgrade.core.model import levels
 from peerupgrade.errors import ConfigError
 from peerupgrade.settings import HTTP, STORE, VERSION
@@ -474,9 +474,13 @@ class AgentSettings:
         Host names, schemes and short values are left out, because masking "https" or "1" in every
         text would make messages unreadable.
         """
-        for _, url in self._urls():
-            if query := urlsplit(url).query:
-                yield f"?{query}"
+        commands = (
+            self.health_command,
+            self.version_command,
+            *(one.command for one in self.checks),
+        )
+        for text in (*(url for _, url in self._urls()), *commands):
+            yield from queries_in(text)
         for name, value in self.probe_headers.items():
             if name.lower() != "host" and not name.lower().startswith("x-forwarded-"):
                 texts = (value, value.rpartition(" ")[2])  # also the token after "Bearer"

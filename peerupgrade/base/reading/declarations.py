@@ -18,7 +18,7 @@ from typing import Annotated, Any, TypeAlias, get_args, get_type_hints
 import msgspec
 from msgspec import Meta, Struct
 
-from peerupgrade.base.wording.secrecy import masked
+from peerupgrade.base.wording.secrecy import masked, without_queries
 from peerupgrade.errors import ConfigError
 
 Seconds: TypeAlias = Annotated[float, Meta(ge=0, title="a number of seconds")]
@@ -195,7 +195,8 @@ def check(what: str, value: object, kind: Any, *, hidden: bool = False, strict: 
         if isinstance(value, list) and any(isinstance(item, dict) for item in value):
             raise ConfigError(f"{what}: {error}", hint="correct this table") from None
     # Masked before it is cut, because half a URL could not be recognized.
-    given = f"of the type {type(value).__name__}" if hidden else masked(repr(value))[:100]
+    shown = masked(without_queries(repr(value)))[:100]
+    given = f"of the type {type(value).__name__}" if hidden else shown
     wanted = expected(kind)
     if wanted.startswith("a table") and isinstance(value, Mapping) and not hidden:
         for name, item in value.items():

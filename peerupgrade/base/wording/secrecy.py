@@ -59,7 +59,8 @@ _PATTERNS = (
 # Every text in which one of the patterns finds something also contains one of these.
 _HINTS = re.compile("@|-u|auth|bearer|cookie|credential|key|pass|pwd|secret|token", re.IGNORECASE)
 
-_QUERY = re.compile(r"(\bhttps?://[^\s?]{1,2000}\?)[^\s\"'<>]+", re.IGNORECASE)
+# The second form is a URL without its scheme, which curl accepts.
+_QUERY = re.compile(r"(\bhttps?://[^\s?]{1,2000}|/[^\s?/]*(?=\?[\w.%-]+=))(\?[^\s\"'<>]+)")
 _USER = re.compile(r"^([^/?#]*//)[^/?#]*@")
 
 _configured: set[str] = set()
@@ -91,7 +92,12 @@ def shown_url(url: str) -> str:
 
 def without_queries(text: str) -> str:
     """Mask the query of each HTTP URL in a text, because a key in it may have any name."""
-    return _QUERY.sub(rf"\1{MASK}", text)
+    return _QUERY.sub(rf"\1?{MASK}", text)
+
+
+def queries_in(text: str) -> list[str]:
+    """Return the query of each HTTP URL in a text, with its question mark."""
+    return [match[2] for match in _QUERY.finditer(text)]
 
 
 def hides_variables(function: Callable[_P, _T]) -> Callable[_P, _T]:
