@@ -1,9 +1,11 @@
 """`peerupgrade init` writes settings that a node can start with, and a valid unit."""
 
 import os
+import select
 import shutil
 import subprocess
 import sys
+from io import StringIO
 from pathlib import Path
 
 import pytest
@@ -156,3 +158,63 @@ def test_systemd_accepts_the_unit_and_finds_it_hardened(written):
     assert (verified.returncode, verified.stderr) == (0, "")
     command = ["systemd-analyze", "security", "--offline=yes", "--threshold=30", unit]
     assert subprocess.run(command, capture_output=True, check=False).returncode == 0
+
+
+def probes():
+    own = read_configuration({}, None).agent
+    return own.health_url, own.version_url, own.version_command
+
+
+@pytest.fixture
+def terminal(monkeypatch):
+    """Gives `init` a terminal, and returns the function that types into it."""
+    keyboard, device = os.openpty()
+    with open(device) as stdin:  # noqa: PTH123 - it is a descriptor
+        monkeypatch.setattr(sys, "stdin", stdin)
+
+        def type_ahead(text):
+            os.write(keyboard, text.encode())
+            select.select([device], [], [], 60)
+
+        yield type_ahead
+    os.close(keyboard)
+
+
+@pytest.mark.parametrize(
+    ("answer", "probe"),
+    [("http://localhost/v", ("http://localhost/v", "")), ("ctl version", ("", "ctl version"))],
+)
+def test_a_person_is_asked_for_the_probes(run, monkeypatch, answer, probe):
+    typed = StringIO(f"n1\n\n\n\nhttp://localhost/up\n{answer}\n")
+    typed.isatty = lambda: True
+    monkeypatch.setattr(sys, "stdin", typed)
+    _, _, err = run("init")
+    assert probes() == ("http://localhost/up", *probe)
+    assert "nothing checks" not in err
+
+
+@pytest.mark.parametrize("more", ["", "http://localhost/up"])
+def test_a_script_may_feed_only_the_first_answers(run, terminal, more):
+    terminal("n1\n\ncat version\napp\n" + (more and f"{more}\n"))
+    code, _, err = run("init")
+    assert (code, probes()) == (ExitCode.OK, (more, "", ""))
+    assert "set version_url or version_command" in err
+
+
+def test_a_script_with_the_first_options_is_asked_nothing(run, terminal):
+    run("init", "--name=n1", "--store=", "--installed-command=v", "--run=", "--version-command=w")
+    assert probes() == ("", "", "w")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ["--health-url=localhost:80"],
+        ["--version-url=http://$HOST/"],
+        ["--version-command=a | b"],
+        ["--version-url=http://localhost/", "--version-command=v"],
+    ],
+)
+def test_a_probe_that_no_agent_accepts_is_not_written(run, options):
+    assert run("init", *options)[0] == ExitCode.USAGE
+    assert not Path("peerupgrade.toml").exists()

@@ -6,11 +6,12 @@ import getpass
 import os
 import pwd
 import re
+import select
 import shlex
 import shutil
 import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from importlib.resources import files
 from pathlib import Path
@@ -22,6 +23,7 @@ from cyclopts import Parameter
 from peerupgrade.agent.config.command_line import split_command
 from peerupgrade.agent.config.configuration import DECLARED
 from peerupgrade.agent.config.hosts import PORTS_TO_OPEN, is_remote
+from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.base.reading.declarations import check
 from peerupgrade.base.reading.sources import HOST, host_name
 from peerupgrade.cli.declare import command
@@ -42,17 +44,25 @@ _QUESTIONS = {
     "installed_command": "Command that prints the installed version",
     "run": "Command of the program that the agent runs (empty: it runs by itself)",
 }
+_HEALTH_QUESTION = "URL that answers if the program is healthy (empty: none)"
+_VERSION_QUESTION = "URL or command that tells which version the program runs (empty: none)"
+_NO_VERSION_PROBE = (
+    "nothing checks which release the program runs, and a reload may load no new code:"
+    " set version_url or version_command"
+)
 # Directories that the unit hides from its program, unless that is there.
 _HIDDEN = {
     ("ProtectHome=yes", "ProtectHome=read-only"): ("/home", "/root", "/run/user"),
     ("PrivateTmp=yes", "PrivateTmp=no"): ("/tmp", "/var/tmp"),  # noqa: S108 - none is written
 }
 _UNUSABLE = re.compile(r"[\"'\\]")
+# One without its scheme is refused as a URL, instead of being written as a command.
+_URL = re.compile(r"\w+://|[\w.-]+:[0-9]+(/|$)")
 _Text = Annotated[str | None, Parameter(show_default=False)]
 
 
 @command("init")
-def init(
+def init(  # noqa: PLR0913 - each is an option
     directory: Annotated[Path, Parameter(help="Where to write the files.")] = Path(),
     /,
     *,
@@ -62,10 +72,20 @@ def init(
         _Text, Parameter(help="Command that prints the installed version.")
     ] = None,
     run: Annotated[_Text, Parameter(help="Command of the program that the agent runs.")] = None,
+    health_url: Annotated[
+        _Text, Parameter(help="URL that answers if the program is healthy.")
+    ] = None,
+    version_url: Annotated[
+        _Text, Parameter(help="URL of the version that the program runs.")
+    ] = None,
+    version_command: Annotated[
+        _Text, Parameter(help="Command that prints the version that the program runs.")
+    ] = None,
 ) -> None:
     """Write the first settings of a node, and a systemd unit for its agent.
 
-    On a terminal it asks for what is not given. Existing files are never changed.
+    On a terminal it asks for what is not given. With --name, --store, --installed-command and
+    --run, it asks nothing. Existing files are never changed.
 
     If the store is on another machine, the settings turn on gossip between machines, and the
     same file serves all hosts unless you give a name.
@@ -81,14 +101,24 @@ def init(
         if path.exists():  # mutant: init file
             raise ConfigError(f"{path} exists", hint="name another directory, or remove it")
     default = {"name": host_name()}
+    is_fed = _has_input()
     answers = {
-        setting: _ask(setting, default.get(setting, "")) if value is None else value
+        setting: _ask(_QUESTIONS[setting], default.get(setting, "")) if value is None else value
         for setting, value in given.items()
     }
+
+    def ask_more(question: str) -> str:
+        # A script may give or feed only the answers above, and would then wait for ever.
+        is_answering = None in given.values() and (not is_fed or _has_input())
+        return _ask(question, "") if is_answering else ""
+
+    probes = _probes(health_url, version_url, version_command, ask_more)
+    answers |= probes
     for setting, value in answers.items():
         if value != value.encode(errors="replace").decode():
             raise ConfigError(f"{setting} is not valid text", hint="give it in UTF-8")
         check(setting, value, DECLARED[setting].kind)
+    AgentSettings(**probes)  # refuses a probe with which no agent would start
     directory.mkdir(parents=True, exist_ok=True)
     user = _user(runs_program=bool(answers["run"]))
     values: dict[str, str | bool] = {**answers, "on_stop": "stay", "catch_up": True}
@@ -101,21 +131,46 @@ def init(
         shutil.chown(settings, user)
     command = _command()
     needed = [settings, Path(command[0]), Path(sys.executable).resolve(), Path(__file__)]
-    needed += _programs(answers["installed_command"], answers["run"])
+    needed += _programs(answers["installed_command"], answers["run"], answers["version_command"])
     _write(unit, _unit(settings, user, command, needed))
     print_message(f"wrote {settings} and {unit}")
     if has_remote_store:
         print_message(PORTS_TO_OPEN)
     for problem in _service_problems(user, needed):
         print_message(f"warning: the unit cannot be used: {problem}")
+    if not (probes["version_url"] or probes["version_command"]):
+        print_message(_NO_VERSION_PROBE)
     print_message(f"try it: peerupgrade node --config {shlex.quote(str(settings))}")
 
 
-def _ask(setting: str, default: str) -> str:
+def _probes(
+    health_url: str | None, url: str | None, command: str | None, ask: Callable[[str], str]
+) -> dict[str, Any]:
+    """Return the settings of the health and the version probe, and `ask` for those not given."""
+    if url and command:
+        raise ConfigError(
+            "--version-url and --version-command are alternatives", hint="give only one of them"
+        )
+    if health_url is None:
+        health_url = ask(_HEALTH_QUESTION)
+    if url is None and command is None:
+        answer = ask(_VERSION_QUESTION)
+        url, command = (answer, "") if _URL.match(answer) else ("", answer)
+    return {"health_url": health_url, "version_url": url or "", "version_command": command or ""}
+
+
+def _has_input() -> bool:
+    """True if an answer is already waiting on the standard input."""
+    with suppress(OSError, ValueError, TypeError):  # it is closed, or is not a file
+        return bool(select.select([sys.stdin], [], [], 0)[0])
+    return False
+
+
+def _ask(question: str, default: str) -> str:
     if not sys.stdin.isatty():
         return default
     shown = f" [{default}]" if default else ""
-    print(f"{_QUESTIONS[setting]}{shown}: ", end="", file=sys.stderr, flush=True)
+    print(f"{question}{shown}: ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip() or default
 
 
