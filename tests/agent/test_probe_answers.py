@@ -53,7 +53,7 @@ async def site(pages, seen=None):
             await asyncio.Event().wait()
         if isinstance(page, str):
             location = page.replace("PORT", str(server.port))
-            return web.Response(status=301, headers={"Location": location}, text="It has moved.")
+            return web.Response(status=301, headers={"Location": location}, text="Redirecting...")
         return web.Response(**page) if isinstance(page, dict) else web.Response(status=page)
 
     async with RawTestServer(answer) as server:

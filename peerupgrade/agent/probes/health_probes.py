@@ -42,7 +42,7 @@ _HEALTHY = range(200, 400)
 _SERVER_ERROR = 500
 _ANSWER_BYTES_MAX = 1 << 20  # a Prometheus server may return a thousand series
 _ERROR_CHARS_MAX = 300
-_ONE_WORD = re.compile(r"[\w.+!~:-]+")
+_WORD_WITH_DIGIT = re.compile(r"(?=[^0-9]*[0-9])[\w.+!~:-]+")
 
 
 def health_checks(settings: AgentSettings) -> list[Probe]:
@@ -211,7 +211,7 @@ async def _version_at_url(settings: AgentSettings, received: Received | None = N
     for answer in chain.answers:
         version = version_in(_text_of(url, answer), field) if answer.status in _HEALTHY else ""
         # The body of a redirect is usually a sentence for people, but it may be the version.
-        if version and (not answer.location or _ONE_WORD.fullmatch(version)):
+        if version and (not answer.location or _WORD_WITH_DIGIT.fullmatch(version)):
             return version
     if chain.status not in _SUCCESS:
         raise _refusal(url, chain)
