@@ -11,36 +11,34 @@ import asyncio
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from dataclasses import dataclass, field
+from itertools import cycle
 from typing import Any, TypeVar
 
 from msgspec.structs import asdict, replace
 
-from peerupgrade.api.concerns import (
-    headline_of,
-    shown_concerns,
-    shown_headline,
-    stopped_by,
-)
+from peerupgrade.api.assessing import as_findings, assess_answers
 from peerupgrade.api.node_view import ClusterReport, NodeView
+from peerupgrade.api.overview import read_remarks, why_of
 from peerupgrade.api.responses import (
     cluster_response,
     freshness,
     member_response,
     newest_record,
     upgrade_response,
-    why_response,
 )
 from peerupgrade.api.structs.base import Freshness
-from peerupgrade.api.structs.board import Board
+from peerupgrade.api.structs.board import Board, Concern, Headline
 from peerupgrade.api.structs.members import Member
+from peerupgrade.api.structs.status import Why
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.model.record import ClusterRecord
 
 _UNREAD_MAX = 30
 # After this many updates without a change, one is sent anyway, to refresh the viewers' clock.
 _QUIET_MESSAGES_MAX = 10
+_REMARKS_EVERY = 15  # reports; the warnings that need further requests to the store are rare
 
-_PARTS = ("cluster", "upgrade", "why", "headline", "concerns")
+_PARTS = ("cluster", "upgrade", "why", "headline", "concerns", "warnings")
 _Part = TypeVar("_Part", bound=Freshness)
 _TIMELESS = {"now": None, "now_ms": None, "as_of": None, "as_of_ms": None}
 
@@ -74,9 +72,12 @@ class Boards:
 
     async def _follow(self) -> None:
         try:
+            remarks, ticks = Why(), cycle(range(_REMARKS_EVERY))
             async with aclosing(self._view.follow()) as reports:
                 async for report in reports:
-                    changes = self._latest.update(self._view, report)
+                    if not next(ticks) and report.live:
+                        remarks = await read_remarks(self._view, report)
+                    changes = self._latest.update(self._view, report, remarks)
                     if changes is not None:
                         self._send(changes)
         finally:
@@ -116,17 +117,18 @@ class _Latest:
     _members: dict[str, tuple[tuple[object, ...], Member]] = field(default_factory=dict)
     _quiet: int = 0
 
-    def update(self, view: NodeView, report: ClusterReport) -> Board | None:
+    def update(self, view: NodeView, report: ClusterReport, remarks: Why) -> Board | None:
         """Update the live page's state from a cluster report; return the changes for its viewers.
 
         If nothing has changed, the result is usually None, and now and then an empty update. `view`
-        is the node that serves the page.
+        is the node that serves the page, and `remarks` is the latest result of `read_remarks`.
         """
         status, gossip = view.status(), view.gossip()
         before, known = self.board, self._members
         self._members = dict(self._convert(report, newest_record(report, status), gossip))
         members = [member for _, member in self._members.values()]
-        upgrade, why = upgrade_response(report, gossip), why_response(report)
+        upgrade, why = upgrade_response(report, gossip), why_of(view, report, remarks, members)
+        assessment = assess_answers(upgrade, members, why)
         self.board = Board(
             **freshness(report),
             name=view.cluster,
@@ -134,12 +136,9 @@ class _Latest:
             cluster=_timeless(cluster_response(report, status, gossip, members)),
             upgrade=_timeless(upgrade),
             why=_timeless(why),
-            headline=replace(
-                headline_of(why.blockers, upgrade, members),
-                shown_text=shown_headline(why.blockers, upgrade, members).text,
-                stopped=stopped_by(upgrade) is not None,
-            ),
-            concerns=shown_concerns(why.blockers or ()),
+            headline=Headline.of(assessment.verdict),
+            concerns=tuple(map(Concern.of, assessment.concerns)),
+            warnings=as_findings(assessment.warnings),
             members=tuple(members),
         )
         changes: dict[str, Any] = {

@@ -47,6 +47,8 @@ class ClusterReport:
         snapshot: The contents of the store, or None if it has never answered.
         now_ms: The time on the store's clock, estimated while the store does not answer.
         liveness: Which members are alive.
+        has_outdated_members: Whether the store has not answered since before the latest upgrade
+            or turn that the node knows of. The members of `snapshot` then do not fit its record.
     """
 
     blockers: tuple[Blocker, ...]
@@ -56,6 +58,7 @@ class ClusterReport:
     snapshot: Snapshot | None
     now_ms: int
     liveness: Liveness = ALL_ALIVE
+    has_outdated_members: bool = False
 
     @property
     def jobs(self) -> list[JobStatus]:

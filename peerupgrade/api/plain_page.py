@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable
 from html import escape
 
-from peerupgrade.api.concerns import shown_headline
-from peerupgrade.api.member_states import shown_state
 from peerupgrade.api.structs.members import Members
-from peerupgrade.api.structs.status import Cluster, Why
-from peerupgrade.api.structs.upgrade import Upgrade
+from peerupgrade.api.structs.status import Cluster
+from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.member_states import shown_state
 from peerupgrade.guide.html import make_document
 
 
-def plain_page(cluster: Cluster, members: Members, why: Why, upgrade: Upgrade) -> str:
+def plain_page(cluster: Cluster, members: Members, assessment: Assessment) -> str:
     """Render the status of the cluster as an HTML page for browsers without JavaScript."""
-    headline = shown_headline(why.blockers, upgrade, members.members)
     facts = (
         ("acting version", cluster.acting or "none yet"),
         ("rising to", cluster.raising_to or "-"),
@@ -35,12 +33,16 @@ def plain_page(cluster: Cluster, members: Members, why: Why, upgrade: Upgrade) -
         )
         for member in members.members
     )
-    waits = ((blocker.subject, blocker.evidence, blocker.remedy) for blocker in why.blockers or ())
+    waits = ((", ".join(one.subjects), one.evidence, one.remedy) for one in assessment.blockers)
+    notes = (
+        *(f"Warning: {one.text}. What to do: {one.hint}" for one in assessment.warnings),
+        *(f"Not checked: {one.text}. What to do: {one.hint}" for one in assessment.unchecked),
+    )
+    paragraphs = "".join(f"<p>{escape(text)}</p>\n" for text in (cluster.note, *notes))
     return make_document(
         "Status",
-        f"<h1>Status</h1>\n<p><strong>{escape(headline.text)}</strong></p>\n"
-        f"<p>{escape(cluster.note)}</p>\n"
-        f"{_table(('', ''), facts)}\n<h2>What it waits for</h2>\n"
+        f"<h1>Status</h1>\n<p><strong>{escape(assessment.verdict.shown_text)}</strong></p>\n"
+        f"{paragraphs}{_table(('', ''), facts)}\n<h2>What it waits for</h2>\n"
         f"{_table(('about', 'what is the case', 'what to do'), waits)}\n<h2>Nodes</h2>\n"
         f"{_table(('node', 'zone', 'installed', 'operates at', 'state'), rows)}",
         "../guide/",

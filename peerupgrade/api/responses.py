@@ -13,13 +13,13 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from peerupgrade.adapters import ports
-from peerupgrade.api.member_states import MemberState, state_of
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.screen_words import shown_author
 from peerupgrade.api.structs import conversion, members, status, upgrade
 from peerupgrade.api.structs.base import Freshness
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import options_of
+from peerupgrade.core.assessment.member_states import MemberState, state_of
 from peerupgrade.core.data import progress
 from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.caution import failing_members
@@ -34,6 +34,7 @@ from peerupgrade.core.explain.why import other_failures
 from peerupgrade.core.gossip.view import GossipView, Sighting
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.messages.packets import Condition, Heartbeat
+from peerupgrade.core.model.evidence import release_evidence
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
@@ -128,12 +129,12 @@ def cluster_response(
 ) -> status.Cluster:
     """Build the response of `/v1/cluster`, a summary of the cluster's state.
 
-    If the store has never answered, the response has only what the node itself knows. A caller that
+    If the members are not known, the response has only what the node itself knows. A caller that
     already has the result of `member_list` passes it as `listed`, to save work.
     """
     record, snapshot = newest_record(report, node), report.snapshot
     shown = cluster_record(record)
-    if snapshot is None:
+    if snapshot is None or report.has_outdated_members:
         return status.Cluster(
             **asdict(shown) | freshness(report),
             answered_by=node.name,
@@ -303,6 +304,8 @@ def member_response(
     snapshot = report.snapshot
     known = snapshot.members.get(name) if snapshot is not None else None
     seen = gossip.sightings.get(name) if gossip is not None else None
+    if known is not None and report.has_outdated_members:
+        known = replace(known, turn_progress=None)  # that turn is probably over
     response = _member(name, known)
     if seen is not None and _is_newer(seen.heartbeat, known, live=report.live):
         response = replace(response, source="gossip", **_announced(seen.heartbeat))
@@ -365,6 +368,8 @@ def _member(name: str, member: Member | None) -> members.Member:
         labels=dict(member.labels),
         joined_at_ms=member.joined_at_ms,
         changed_at_ms=member.changed_at_ms,
+        release_evidence=release_evidence(member).value,
+        lacks_restart=member.lacks_restart,
     )
 
 
@@ -484,7 +489,7 @@ def upgrade_response(report: ClusterReport, gossip: GossipView | None) -> upgrad
     if snapshot is not None:  # it may have been read a while ago, so its clock is updated
         view = rollout_view(snapshot.updated(now_ms=report.now_ms))
         failed = tuple(failed_starts(snapshot, report.now_ms, report.liveness.is_alive))
-        failing = failing_members(snapshot, report.liveness)
+        failing = [] if report.has_outdated_members else failing_members(snapshot, report.liveness)
     return upgrade.Upgrade(
         **freshness(report),
         acting=_text(record.acting if record is not None else None),
@@ -574,7 +579,9 @@ def timeline_response(timeline: RolloutTimeline | None) -> upgrade.Timeline:
 # --- plans ----------------------------------------------------------------------------------------
 
 
-def plan_response(report: ClusterReport, plan: Plan, no_rehearsal: str) -> upgrade.UpgradePlan:
+def plan_response(
+    report: ClusterReport, plan: Plan, no_rehearsal: str, unchecked: Iterable[Finding] = ()
+) -> upgrade.UpgradePlan:
     """Build the response of `/v1/upgrade/plan`, which says what an upgrade would do.
 
     `no_rehearsal` says why no sample of the shared data was converted as a trial, or is empty.
@@ -598,6 +605,7 @@ def plan_response(report: ClusterReport, plan: Plan, no_rehearsal: str) -> upgra
         no_rehearsal=no_rehearsal,
         blockers=_blockers(plan.blockers),
         current_blockers=_blockers(plan.current_blockers),
+        unchecked=unchecked,
     )
 
 

@@ -16,7 +16,8 @@ import msgspec
 from peerupgrade.adapters.clock import unix_ms
 from peerupgrade.adapters.compat.guide import with_old_headings
 from peerupgrade.adapters.threads import import_in_thread, in_thread
-from peerupgrade.api import responses, ui
+from peerupgrade.api import overview, responses, ui
+from peerupgrade.api.assessing import doctor_findings
 from peerupgrade.api.boards import Boards
 from peerupgrade.api.declare import Call, Stream
 from peerupgrade.api.endpoints import Contract
@@ -31,7 +32,6 @@ from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
 from peerupgrade.core.data.rehearsal import Rehearsal
-from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
 from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.messages.replies import Done, Reply, Resolved
@@ -55,13 +55,13 @@ from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.deployment import can_deploy
 from peerupgrade.core.planning.downgrade_plan import plan_downgrade, plan_lowering
 from peerupgrade.core.planning.expected_blockers import command_fails
+from peerupgrade.core.planning.known_releases import known_releases, unknown_release_warnings
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.freezes import AddFreeze, ChangeFreezes, RemoveFreeze
 from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.core.raising.repartition import ChangePartitions
-from peerupgrade.core.reasons.migration_reasons import missed_warning
 from peerupgrade.core.rollout import commands
 from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
@@ -142,8 +142,7 @@ class Handlers:
         return plain_page(
             responses.cluster_response(report, node, gossip),
             responses.members_response(report, node, gossip),
-            responses.why_response(report),
-            responses.upgrade_response(report, gossip),
+            await overview.read_assessment(self._view, report),
         )
 
     @_streams(Contract.board)
@@ -174,7 +173,11 @@ class Handlers:
     @_answers(Contract.cluster)
     async def _cluster(self, _: NoParameters) -> status.Cluster:
         report = await self._view.report()
-        return responses.cluster_response(report, self._view.status(), self._view.gossip())
+        listed = overview.members_in(self._view, report)
+        response = responses.cluster_response(
+            report, self._view.status(), self._view.gossip(), listed
+        )
+        return msgspec.structs.replace(response, unchecked=overview.unchecked_in(report, listed))
 
     @_answers(Contract.members)
     async def _members(self, _: NoParameters) -> members.Members:
@@ -197,20 +200,11 @@ class Handlers:
     @_answers(Contract.why)
     async def _why(self, _: NoParameters) -> status.Why:
         report = await self._view.report()
-        refused = await self._view.refused_notifications()
-        missed = await self._view.missed_migrations(report)
-        warnings = [Finding("warning", *missed_warning(migration)) for migration in missed]
-        return responses.why_response(report, refused, warnings + self._gossip_findings(report))
+        remarks = await overview.read_remarks(self._view, report)
+        return overview.why_of(self._view, report, remarks, overview.members_in(self._view, report))
 
-    def _gossip_findings(self, report: ClusterReport) -> list[Finding]:
-        """Warn about members that reach the store, but that this node does not reach by gossip."""
-        gossip, traffic = self._view.gossip(), self._view.traffic()
-        if not report.live or report.snapshot is None or gossip is None or traffic is None:
-            return []
-        faults = gossip_faults(
-            report.snapshot, report.liveness, gossip, wrong_keys=traffic.wrong_keys
-        )
-        return [Finding("warning", "gossip", text, hint) for text, hint in faults]
+    def _unchecked(self, report: ClusterReport) -> tuple[Finding, ...]:
+        return overview.unchecked_in(report, overview.members_in(self._view, report))
 
     @_answers(Contract.history)
     async def _history(self, request: requests.HistoryPage) -> status.History:
@@ -268,8 +262,11 @@ class Handlers:
 
     @_answers(Contract.doctor)
     async def _doctor(self, _: NoParameters) -> status.Doctor:
-        findings = [*await self._view.doctor(), *self._gossip_findings(await self._view.report())]
-        return status.Doctor(findings=tuple(findings))
+        findings, report = tuple(await self._view.doctor()), await self._view.report()
+        # A new server has no cluster to assess, which the checks of the servers have said.
+        if report.snapshot is not None and report.snapshot.record is not None:
+            findings = doctor_findings(await overview.read_assessment(self._view, report), findings)
+        return status.Doctor(findings=findings, covers_members=True)
 
     @_answers(Contract.notify)
     async def _notify(self, request: requests.Notify) -> status.Notified:
@@ -426,7 +423,9 @@ class Handlers:
 
     @_answers(Contract.upgrade)
     async def _upgrade(self, _: NoParameters) -> upgrade.Upgrade:
-        return responses.upgrade_response(await self._view.report(), self._view.gossip())
+        report = await self._view.report()
+        response = responses.upgrade_response(report, self._view.gossip())
+        return msgspec.structs.replace(response, unchecked=self._unchecked(report))
 
     @_answers(Contract.upgrade_timeline)
     async def _upgrade_timeline(self, _: NoParameters) -> upgrade.Timeline:
@@ -487,7 +486,7 @@ class Handlers:
         # In a thread, because simulating a large cluster takes a while.
         plan = await in_thread(make_plan, snapshot, question)
         plan = msgspec.structs.replace(plan, warnings=(*plan.warnings, *unknown))
-        return responses.plan_response(report, plan, no_rehearsal)
+        return responses.plan_response(report, plan, no_rehearsal, self._unchecked(report))
 
     async def _versions(
         self, version: str, lowest: str | None
@@ -570,8 +569,7 @@ class Handlers:
         # The report is a second read, which may fail, or show a later rollout.
         rollout = reply.view.record.rollout if reply.view.record is not None else None
         accepted = upgrade.AcceptedRollout.of(rollout) if rollout is not None else None
-        response = responses.upgrade_response(await self._view.report(), self._view.gossip())
-        return msgspec.structs.replace(response, accepted=accepted)
+        return msgspec.structs.replace(await self._upgrade(NoParameters()), accepted=accepted)
 
     @_answers(Contract.plan_downgrade)
     async def _plan_downgrade(self, request: requests.PlanDowngrade) -> upgrade.DowngradePlan:
@@ -584,11 +582,22 @@ class Handlers:
                 snapshot, command.version, report.liveness, converts_back=request.convert_back
             )
         )
+        unknown = await self._unknown_release(snapshot, command.version)
+        plan = msgspec.structs.replace(plan, warnings=(*unknown, *plan.warnings))
         conversions = []
         if request.convert_back and not plan.obstacles:
             preview = self._view.shared_data.preview_back_conversion
             conversions = await preview(snapshot, command.version, report.liveness)
         return responses.downgrade_response(report, command.version, plan, conversions)
+
+    async def _unknown_release(self, snapshot: Snapshot, version: Version) -> tuple[str, ...]:
+        """Warn if the cluster has never run a release. Most are known without the history."""
+        scheme = await self._view.read_scheme()
+        known = known_releases(snapshot, scheme)
+        for count in _HISTORY_PARTS:
+            if version not in known:
+                known = known_releases(snapshot, scheme, await self._view.history(count))
+        return unknown_release_warnings(version, known)
 
     @_answers(Contract.start_downgrade)
     async def _start_downgrade(self, request: requests.StartDowngrade) -> status.ClusterRecord:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from peerupgrade.api.concerns import shown_code
-from peerupgrade.api.member_states import MemberState, shown_state
+from peerupgrade.core.assessment.member_states import MemberState, shown_state
 from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.rollout import TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.step_names import shown_step
-from peerupgrade.core.reasons import every_code
+from peerupgrade.core.reasons import every_code, member_reasons
 
 ON_UNHEALTHY: Mapping[str, str] = {
     OnUnhealthy.PAUSE: "pause if an upgraded node becomes unhealthy",
@@ -24,6 +23,11 @@ _ROLLOUT_ID = re.compile(r"\d+\.\d+")
 def shown_author(by: str) -> str:
     """Name the author of a change or the owner of a slot. A rollout's id looks like a version."""
     return "the rollout" if _ROLLOUT_ID.fullmatch(rollout_of(by)) else by
+
+
+def shown_code(code: str) -> str:
+    """Return the name of a blocker on screens, which have one word for a dead node."""
+    return shown_state(MemberState.FAILED) if code == member_reasons.unresponsive.code else code
 
 
 def vocabulary() -> dict[str, Mapping[str, str]]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from peerupgrade.api import rollout_goal
+from peerupgrade.core.assessment import outcome
 from peerupgrade.core.model.probing import Probing
 from tests.acceptance.test_rollout_remedies import Turns, rolls
 
@@ -32,7 +32,7 @@ async def test_a_node_that_does_not_come_back_from_its_restart(walk, monkeypatch
     await program.reached.wait()
     await walk.crash("b")
     await walk.blocked("member_down", "b", "rollback 1.0, then install 1.0 on b by hand")
-    monkeypatch.setattr(rollout_goal, "_STARTS_WITHIN_MS", 1000)
+    monkeypatch.setattr(outcome, "_STARTS_WITHIN_MS", 1000)
     code, shown, _ = await walk.agents.ask("a", "upgrade", "status", "--wait")
     assert code == 5
     assert "the rollout to 2.0 has stopped" in str(shown)

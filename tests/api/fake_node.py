@@ -75,12 +75,17 @@ AT_2 = replace(  # after the upgrade
     upgrade=None,
     settled_revision=RECORD.raised_revision,
 )
+_PROBED = {"reports_probes": True, "asks_version": True}
 MEMBERS = {
     "n1": Member(
-        "n1", 3, "proof-of-n1", V2, V1, MembershipState.SERVING, 12, V1, 7, address="10.0.0.1:1"
+        *("n1", 3, "proof-of-n1", V2, V1, MembershipState.SERVING, 12, V1, 7),
+        address="10.0.0.1:1",
+        **_PROBED,
     ),
     "n2": Member(
-        "n2", 1, "proof-of-n2", V1, V1, MembershipState.SERVING, 12, V1, 7, lease_ms=30_000
+        *("n2", 1, "proof-of-n2", V1, V1, MembershipState.SERVING, 12, V1, 7),
+        lease_ms=30_000,
+        **_PROBED,
     ),
 }
 SNAPSHOT = Snapshot(

@@ -5,13 +5,14 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from peerupgrade.api.concerns import find_concerns, headline_of_why, make_headline
+from peerupgrade.api.assessing import concerns_of
 from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Blocker
-from peerupgrade.api.structs.upgrade import Rollout, Upgrade
+from peerupgrade.api.structs.upgrade import Rollout
 from peerupgrade.core.model.ways import Act, run
 from peerupgrade.core.reasons import member_reasons, rollout_reasons
 from tests.core.builders import V, member
+from tests.support.assessment import make_headline
 
 
 def test_the_texts_of_an_older_node_are_shown_as_they_came():
@@ -19,7 +20,7 @@ def test_the_texts_of_an_older_node_are_shown_as_they_came():
         Blocker(subject=name, evidence=f"prepare failed on {name}", remedy=f"upgrade retry {name}")
         for name in ("a", "b")
     ]
-    (found,) = find_concerns(failed)
+    (found,) = concerns_of(failed)
     assert found.evidence == "prepare failed on a; the same holds for b"
     assert found.remedy == "upgrade retry a; the same advice applies to b"
 
@@ -69,7 +70,7 @@ GONE = (
     ids=["older", "away", "output and command", "command for one node"],
 )
 def test_a_blocker_of_several_nodes_is_worded_for_all(describe, evidence, remedy):
-    (concern,) = find_concerns(for_three(describe))
+    (concern,) = concerns_of(for_three(describe))
     assert concern.evidence == evidence
     assert concern.remedy == remedy
 
@@ -80,7 +81,7 @@ def test_nodes_that_have_died_together_form_one_group_although_their_seconds_dif
         blocker = member_reasons.unreachable(name, 0).noting(f"it {last}", f"they {last}")
         return Blocker.of(blocker, urgent=True)
 
-    (concern,) = find_concerns([dead("b", 10), dead("c", 9), dead("d", 12)])
+    (concern,) = concerns_of([dead("b", 10), dead("c", 9), dead("d", 12)])
     assert (
         concern.evidence == "b, c and d are unreachable; they last reached the store 9 to 12 s ago"
     )
@@ -91,7 +92,7 @@ def test_nodes_that_have_died_together_form_one_group_although_their_seconds_dif
 )
 def test_a_command_names_only_the_first_node_if_all_would_not_read_well(count, remedy):
     names = [f"n{number + 1}" for number in range(count)]
-    (concern,) = find_concerns(Blocker(subject=name, remedy=remedy.format(name)) for name in names)
+    (concern,) = concerns_of(Blocker(subject=name, remedy=remedy.format(name)) for name in names)
     assert concern.remedy.startswith(f"{remedy.format('n1')}; the same advice applies to n2")
 
 
@@ -122,7 +123,7 @@ def test_only_a_few_variants_of_a_kind_of_blocker_are_shown_in_full():
         Blocker(code="member_down", subject=name, evidence=f"{name}: error {at}")
         for at, name in enumerate(names)
     ]
-    *shown, others, held = find_concerns([*down, Blocker(code="held", evidence="by ann")])
+    *shown, others, held = concerns_of([*down, Blocker(code="held", evidence="by ann")])
     assert [one.evidence for one in shown] == [one.evidence for one in down[:5]]
     assert others.subjects == tuple(names[5:])
     assert others.evidence == (
@@ -152,7 +153,7 @@ def test_all_is_well_only_while_every_member_serves(node, state):
 def buttons(*blockers):
     """The actions of the last concern, as the live page gets them."""
     sent = [Blocker.of(blocker, urgent=blocker.is_urgent) for blocker in blockers]
-    return find_concerns(sent)[-1].actions
+    return concerns_of(sent)[-1].actions
 
 
 def test_a_spent_budget_does_not_offer_to_exclude_the_healthy_node_that_is_next():
@@ -175,7 +176,7 @@ def test_a_group_offers_only_what_suits_each_of_its_nodes():
 
 def test_the_headline_does_not_wait_for_hosts_whose_older_release_is_the_right_one():
     def headline(blocker):
-        return headline_of_why([Blocker.of(blocker, urgent=False)], Upgrade(live=True), None)
+        return make_headline([Blocker.of(blocker, urgent=False)]).of_why
 
     assert headline(older("n1")) == "Waiting for n1"
     beside_rejected = replace(older("n1"), ways=(run(Act.ROLLBACK, "1.0"),))

@@ -4,7 +4,6 @@ from itertools import product
 
 import pytest
 
-from peerupgrade.api.concerns import make_headline
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import member_response, plan_response
 from peerupgrade.core.gossip.view import GossipView, Sighting
@@ -17,6 +16,7 @@ from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.rollout.script_slots import with_budget_left
 from tests.core.builders import V, member, record, snapshot
+from tests.support.assessment import make_headline
 
 NOW_MS = 1_000_000
 FACTS = {

@@ -297,7 +297,8 @@ async def test_an_entry_of_an_older_release_may_lack_fields():
 async def test_the_doctor_reports_in_order():
     async with asking(FakeNode()) as client:
         _, answer = await call(client, "/v1/doctor")
-    assert [finding["level"] for finding in answer["findings"]] == ["ok", "warning"]
+    assert [finding["level"] for finding in answer["findings"][:2]] == ["ok", "warning"]
+    assert answer["findings"][2]["text"] == "Waiting for n2"
     assert answer["findings"][1]["hint"] == "install the same"
 
 

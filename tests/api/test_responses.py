@@ -21,7 +21,7 @@ def test_values_get_their_declared_types():
     upgrade = SimpleNamespace(before=parse_version("1.0"), started_at_ms=None)
     assert UpgradeInProgress.of(upgrade) == UpgradeInProgress(before="1.0")
     finding = SimpleNamespace(level="ok", subject="store", text="", hint="", token="secret")
-    doctor = Doctor.of(SimpleNamespace(findings=[finding]))
+    doctor = Doctor.of(SimpleNamespace(findings=[finding], covers_members=True))
     assert doctor.findings == (Finding(level="ok", subject="store"),)
 
 

@@ -115,7 +115,7 @@ def knows(
 def test_a_command_asks_the_node_for_it(node, run, words, asked):
     code, out, err = run("upgrade", *words, "--by", "ann")
     assert (code, out) == (ExitCode.OK, "")
-    assert err.count("\n") == 1
+    assert err.count("\n") - err.count("peerupgrade: warning: ") == 1
     assert node.asked == [asked]
 
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from peerupgrade.api.concerns import make_headline
 from peerupgrade.api.node_view import ClusterReport
 from peerupgrade.api.responses import why_response
 from peerupgrade.api.structs.status import Blocker
@@ -29,6 +28,7 @@ from peerupgrade.core.rollout.order import next_members
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, are_down, member
 from tests.core.rollouts import NOW_MS, at, brought, ended, health, rollout, turn, view
+from tests.support.assessment import make_headline
 
 FAILS = ProcessReport(failed=19, answered=20)
 

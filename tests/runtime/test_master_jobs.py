@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from peerupgrade import ConfigError, Node, Settings
-from peerupgrade.api.concerns import shown_headline
+from peerupgrade.api.assessing import assess_answers
 from peerupgrade.api.metrics import metrics_text
 from peerupgrade.api.responses import cluster_response, upgrade_response, why_response
 from peerupgrade.core.rollout.commands import StartTask
@@ -165,7 +165,7 @@ async def operators_view(node):
     return (
         [(job.name, job.state, job.node) for job in cluster.jobs],
         [warning.text for warning in why_response(report).warnings],
-        shown_headline(upgrade.blockers, upgrade).text,
+        assess_answers(upgrade, None, None).verdict.shown_text,
         [line.removeprefix(WORKS) for line in metrics if line.startswith(WORKS)],
     )
 
@@ -203,7 +203,7 @@ async def test_an_upgrade_hides_no_failing_job_but_may_remove_one(cluster, faili
     await cluster.advance(seconds=10)
     upgrade = upgrade_response(await node.operations.report(), None)
     assert upgrade.blockers
-    assert shown_headline(upgrade.blockers, upgrade, brief=True).text.startswith(headline)
+    assert assess_answers(upgrade, None, None).verdict.brief.startswith(headline)
 
 
 async def test_an_operator_sees_the_job_of_a_second_program(cluster):

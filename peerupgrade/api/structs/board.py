@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.members import Member
-from peerupgrade.api.structs.status import Cluster, Why
+from peerupgrade.api.structs.status import Cluster, Finding, Why
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.core.model.ways import Way
 
@@ -55,13 +55,14 @@ class Board(Freshness, frozen=True, kw_only=True):
     """An update for the live page: the whole cluster state at first, then only what has changed.
 
     The parts of the page are the cluster's state, the rollout, the blockers (`why`), a summary in
-    one line (`headline`), and those blockers in groups (`concerns`).
+    one line (`headline`), those blockers in groups (`concerns`), and all that is wrong or in doubt
+    but blocks nothing (`warnings`).
 
     Attributes:
         name: The name of the cluster.
         answered_by: The name of the answering node.
-        cluster, upgrade, why, headline, concerns: The new content of this part of the page, or null
-            if it is unchanged.
+        cluster, upgrade, why, headline, concerns, warnings: The new content of this part of the
+            page, or null if it is unchanged.
         members: New and changed members, without the time of their last contact.
         gone: The names of former members.
     """
@@ -73,5 +74,6 @@ class Board(Freshness, frozen=True, kw_only=True):
     why: Why | None = None
     headline: Headline | None = None
     concerns: tuple[Concern, ...] | None = None
+    warnings: tuple[Finding, ...] | None = None
     members: tuple[Member, ...] = ()
     gone: tuple[str, ...] = ()

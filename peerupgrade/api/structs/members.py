@@ -51,6 +51,10 @@ class Member(Reachability, frozen=True, kw_only=True):
         release: The release of peerupgrade that it runs.
         loopback: An id that members have in common if they share a loopback interface. Older
             releases have none.
+        release_evidence: How it is known that its program runs the installed release: `embedded`
+            (the node is inside the program), `asked` (by a version probe), `not checked`, or
+            `unknown` (its peerupgrade is too old to tell).
+        lacks_restart: Whether it is an agent with an install step, but without a restart step.
     """
 
     name: str = ""
@@ -82,6 +86,8 @@ class Member(Reachability, frozen=True, kw_only=True):
     joined_at_ms: int | None = None
     changed_at: str | None = None
     changed_at_ms: int | None = None
+    release_evidence: str | None = None
+    lacks_restart: bool = False
 
 
 class ExcludedMember(Response, frozen=True, kw_only=True):

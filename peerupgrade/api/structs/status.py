@@ -269,6 +269,19 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     rollout_id: str | None = None
 
 
+class ProbeAnswer(Response, frozen=True, kw_only=True):
+    """What one of an agent's probes has last received from its program.
+
+    Attributes:
+        setting: The setting that defines the probe, such as `health_url`.
+        proves_nothing: Whether the probe has passed without reaching the program's health page.
+    """
+
+    setting: str = ""
+    text: str = ""
+    proves_nothing: bool = False
+
+
 class Health(Response, frozen=True, kw_only=True):
     """Health of a node's program.
 
@@ -278,6 +291,7 @@ class Health(Response, frozen=True, kw_only=True):
         note: The result of the newest probe.
         required: Whether the acting version is kept from rising while the program is unhealthy.
         restarts: The number of unexpected exits since the agent started.
+        answers: What each probe of an agent has last received.
     """
 
     state: str = ""
@@ -286,6 +300,7 @@ class Health(Response, frozen=True, kw_only=True):
     restarts: int = 0
     since: str | None = None
     since_ms: int | None = None
+    answers: tuple[ProbeAnswer, ...] = ()
 
 
 class DegradedMember(Response, frozen=True, kw_only=True):
@@ -322,12 +337,14 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
     Attributes:
         answered_by: The name of the answering node.
         verified: False if the store may have lost writes, until the members have checked it.
-        member_count: The number of members; null if the store has never answered.
+        member_count: The number of members; null if the store has never answered, or not since
+            they were last upgraded.
         degraded: The members that do not serve.
         collections, steps: The progress of data conversions, and of functions that run once, such
             as migrations; null if the store has never answered.
         jobs: The master jobs of the members.
         blocker_count: The number of reasons why the upgrade has not finished.
+        unchecked: What nothing has checked, such as which release a program runs.
     """
 
     answered_by: str = ""
@@ -339,6 +356,7 @@ class Cluster(ClusterRecord, frozen=True, kw_only=True):
     steps: tuple[StepProgress, ...] | None = None
     jobs: tuple[MasterJob, ...] = ()
     blocker_count: int | None = None
+    unchecked: tuple[Finding, ...] = ()
 
 
 class Blocker(Response, frozen=True, kw_only=True):
@@ -377,11 +395,13 @@ class Why(Freshness, frozen=True, kw_only=True):
         refused_notifications: The errors of notifications that their receiver, such as a webhook,
             has refused. Operators may have missed these notifications.
         warnings: Problems that block nothing, such as a node that only gossip does not reach.
+        unchecked: What nothing has checked, such as which release a program runs.
     """
 
     blockers: tuple[Blocker, ...] | None = None
     refused_notifications: tuple[str, ...] = ()
     warnings: tuple[Finding, ...] = ()
+    unchecked: tuple[Finding, ...] = ()
 
 
 class HistoryEntry(Response, frozen=True, kw_only=True):
@@ -535,13 +555,15 @@ class Finding(Response, frozen=True):
 
 
 class Doctor(Response, frozen=True, kw_only=True):
-    """The results of `peerupgrade doctor`, which checks servers, settings and clocks.
+    """The results of `peerupgrade doctor`, which checks servers, settings, clocks and members.
 
     Attributes:
         findings: The results, in the order of the checks.
+        covers_members: Whether they include the state of the members. Older nodes leave that out.
     """
 
     findings: tuple[Finding, ...] | None = None
+    covers_members: bool = False
 
 
 class Notified(Response, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ from msgspec import field
 
 from peerupgrade.api.structs.base import Freshness, Response
 from peerupgrade.api.structs.conversion import BackConversion, CollectionRehearsal
-from peerupgrade.api.structs.status import Blocker, Health, Hold
+from peerupgrade.api.structs.status import Blocker, Finding, Health, Hold
 from peerupgrade.api.structs.strategy import StrategyOptions
 from peerupgrade.core.model.rollout_kinds import (
     RolloutKind,
@@ -163,6 +163,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
         failed_jobs: One clause for each master job that needs an operator. These block none either.
         failing: One clause for each member that is in service although its program fails.
         converting_back_from: The version from whose formats records are being converted back.
+        unchecked: What nothing has checked, such as which release a program runs.
     """
 
     acting: str | None = None
@@ -180,6 +181,7 @@ class Upgrade(Freshness, frozen=True, kw_only=True):
     failing: tuple[str, ...] = ()
     rollback_to: str | None = None
     converting_back_from: str | None = None
+    unchecked: tuple[Finding, ...] = ()
 
 
 class TimelinePart(Response, frozen=True, kw_only=True):
@@ -344,6 +346,7 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         no_rehearsal: Why no sample of the shared data was converted as a trial, or empty.
         blockers: The reasons why this upgrade could not finish. With `ok`, they only delay it.
         current_blockers: The reasons why the upgrade in progress has not finished.
+        unchecked: What nothing has checked, such as which release a program runs.
     """
 
     ok: bool = False
@@ -369,6 +372,7 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
     blockers: tuple[Blocker, ...] = ()
     current_blockers: tuple[Blocker, ...] = ()
     warnings: tuple[str, ...] = ()
+    unchecked: tuple[Finding, ...] = ()
 
 
 class Obstacle(Response, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ const WHY_CHARS_MAX = 240; // the entry's own page has the rest
 const NODES_MAX = 25; // more are found by their name
 const RETRY_MS = 2000;
 const DRAW_MS = 5000; // the time goes on, even if nothing happens
-const PARTS = ["name", "cluster", "upgrade", "why", "headline", "concerns"];
+const PARTS = ["name", "cluster", "upgrade", "why", "headline", "concerns", "warnings"];
 const state = { members: new Map(), concerns: [], lost: "connecting", skewMs: 0, filter: "", history: null };
 const byId = (id) => document.getElementById(id);
 
@@ -483,14 +483,21 @@ function concerns(codes) {
       h("p", {}, one.evidence), remedyOf(one)))));
 }
 
+/** What blocks nothing: the warnings, and what nothing has checked. An older node sends less. */
+function remarks() {
+  const remark = (title, one) => h("p", {}, h("strong", {}, `${title}: `), `${one.text}. What to do: ${one.hint}`);
+  return part("warnings", (state.warnings ?? state.why.warnings).map((one) => remark(`Warning about ${one.subject}`, one)),
+    (state.why.unchecked ?? []).map((one) => remark("Not checked", one)));
+}
+
 function memberTable(members) {
   const wanted = state.filter.toLowerCase();
   const found = members.filter((one) => `${one.name} ${one.zone} ${one.installed} ${shownState(one)}`.toLowerCase().includes(wanted));
   const rank = (one) => (state.urgent.has(one.name) ? 0 : isDown(one) ? 1 : 2);
   const worstFirst = found.sort((a, b) => rank(a) - rank(b));
-  const rows = worstFirst.slice(0, NODES_MAX).map((one) => [one.name, one.zone || "-", one.installed, one.operating, shownState(one) + (one.state_since_ms && isDown(one) ? ` for ${since(one.state_since_ms)}` : ""), one.health?.note || one.callback_failure || ""]);
+  const rows = worstFirst.slice(0, NODES_MAX).map((one) => [one.name, one.zone || "-", one.installed, one.operating, shownState(one) + (one.state_since_ms && isDown(one) ? ` for ${since(one.state_since_ms)}` : ""), one.health?.note || one.callback_failure || "", one.release_evidence]);
   const more = found.length > NODES_MAX ? h("p", { class: "dim" }, `${number(found.length - NODES_MAX)} more: filter to see them`) : null;
-  return [table(["Node", "Zone", "Installed", "Operates at", "State", "Note"], rows), more];
+  return [table(["Node", "Zone", "Installed", "Operates at", "State", "Note", "Release"], rows), more];
 }
 
 function filterField(label) {
@@ -520,7 +527,7 @@ const DRAWN = {
           buttons(rollout ? rolloutButtons(rollout) : canRollOut() ? actionButton("start") : null, bakeButton(cluster), actionButton(cluster.hold ? "release" : "hold"))),
         tiles(members)),
       concerns(),
-      part("warnings", state.why.warnings.map((one) => h("p", {}, h("strong", {}, `Warning about ${one.subject}: `), `${one.text}. What to do: ${one.hint}`))),
+      remarks(),
       part("jobs", cluster.jobs?.length ? [h("h2", {}, "Master jobs"), table(["Job", "State", "Node", "For", "Note"], cluster.jobs.map((one) => [one.name, one.state, one.node || "-", since(one.since_ms), one.note]))] : null),
       part("details", h("h2", {}, "Details"),
         h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${reasonOf(cluster.hold)}`),
@@ -530,8 +537,9 @@ const DRAWN = {
 
   rollout() {
     const { rollout, last_rollout: last, last_task: task, warnings } = state.upgrade;
-    const ended = last && h("p", {}, `Last rollout: to ${last.version}, ${last.outcome} at ${moment(last.ended_at_ms)}, took ${span(last.duration_s)}.`, last.cause ? ` ${last.cause}` : "");
-    if (!rollout) return [h("p", {}, "No rollout is in progress."), ended,
+    const ended = last && h("p", {}, `Last rollout: to ${last.version}, ${last.outcome} at ${moment(last.ended_at_ms)}, took ${span(last.duration_s)}.`, last.cause ? ` ${last.cause}` : "",
+      last.unprepared?.length ? ` The prepare step was skipped on ${last.unprepared.join(", ")}.` : "");
+    if (!rollout) return [h("p", {}, "No rollout is in progress."), ended, remarks(),
       last || task ? timeline() : null,
       task && h("p", {}, `Last task: ${task.task}, ${task.outcome} at ${moment(task.ended_at_ms)}, took ${span(task.duration_s)}.`),
       canRollOut() ? buttons(actionButton("start"), actionButton("restart"))
@@ -540,7 +548,7 @@ const DRAWN = {
     return [
       part("nodes", progress(), buttons(rolloutButtons(rollout), bakeButton(state.cluster)),
         facts([["Started", `${since(rollout.started_at_ms)} ago, by ${rollout.by}`], ["Paused by", rollout.pause?.by], ["Rolls back", rollout.rollback ? rollout.cause || "yes" : null]])),
-      concerns(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(),
+      concerns(), remarks(), warnings.map((text) => h("p", {}, `Note: ${text}`)), timeline(),
       part("order", h("h2", {}, "Nodes, in their order"), rolloutTable(rollout.members)),
       h("p", { class: "dim" }, `Options: ${chosen.map(optionText).join(", ")}`), ended,
     ];

@@ -9,16 +9,18 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import stuck_conversion
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
+from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_item, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.assessment.outcome import stuck_conversion
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.raising.acting import DecisionKind
 from peerupgrade.errors import ExitCode
@@ -148,6 +150,8 @@ async def _finish(client: Client, version: str, target: Target, *, convert_back:
     if convert_back:
         success += f". Now deploy {version}, and only then end the hold with peerupgrade release"
     target.print_outcome(client, failure or success)
+    if not failure:
+        await print_problems(client)
     return ExitCode.NOT_SETTLED if failure else ExitCode.OK
 
 
@@ -158,7 +162,7 @@ async def _conversion_failure(client: Client, version: str) -> str:
     while cluster.converting_back_from or cluster.live is False or cluster.verified is False:
         if time.monotonic() >= shown_s + _PROGRESS_S:
             shown_s, upgrade = time.monotonic(), await client.upgrade()
-            if stuck := stuck_conversion(upgrade):
+            if stuck := stuck_conversion(seen_in(upgrade)):
                 await client.cluster()  # --json prints the latest response
                 return f"{plain(stuck.evidence)}. To do: {plain(stuck.remedy)}"
             for blocker in upgrade.blockers[:1]:

@@ -8,8 +8,9 @@ from typing import Annotated, Any
 
 from cyclopts import Parameter
 
+from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, goal_of, is_outdated
+from peerupgrade.api.rollout_goal import Goal, goal_of
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
 from peerupgrade.cli.change import downgrade
@@ -18,9 +19,17 @@ from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import author, flag, option
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
 from peerupgrade.cli.options.target import ChosenNode, choose, next_poll
+from peerupgrade.cli.terminal.assessment import (
+    assess_beside,
+    print_as_messages,
+    unchecked_lines,
+    warning_lines,
+)
 from peerupgrade.cli.terminal.descriptions import strategy_text
 from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.outcome import is_outdated
 from peerupgrade.errors import ConfigError, ExitCode, RefusedError
 
 
@@ -101,12 +110,9 @@ async def rollback(
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
             return code
-    if not control.as_json:
-        print_pairs(_lines(plan))
-        downgrade.print_obstacles(plan)
-        if not plan.ok:
-            return ExitCode.NOT_SETTLED
-        print()
+    _print_preview(plan, await assess_beside(client, before), control, asks=not scope.yes)
+    if not (plan.ok or control.as_json):
+        return ExitCode.NOT_SETTLED
     if not (scope.yes or is_confirmed("Roll back?", may_ask=not control.as_json)):
         print_message("nothing was changed")
         return ExitCode.OK
@@ -152,7 +158,7 @@ async def _finish(control: Control, client: Client, version: str, message: str, 
     is_empty = not (await client.members()).members
     is_done = is_empty and (await client.cluster()).acting == version
     upgrade = await client.upgrade()  # last, because --json prints the latest response
-    if not is_done or is_outdated(upgrade):
+    if not is_done or is_outdated(seen_in(upgrade)):
         return await control.finish(client, upgrade, message, goal)
     control.print_outcome(client, f"the cluster acts at {version}; start its nodes now")
     return ExitCode.OK
@@ -183,6 +189,24 @@ async def _default_of_older_node(client: Client, upgrade: Upgrade, version: str)
     return default
 
 
+def _print_preview(
+    plan: DowngradePlan, assessment: Assessment, control: Control, *, asks: bool
+) -> None:
+    """Print what the rollback would do. With --json, only the warnings appear, on stderr."""
+    warnings = [("warning", plain(text)) for text in plan.warnings]
+    warnings += warning_lines(assessment.problems, told=" ".join(plan.warnings))
+    is_said_at_end = control.waits and plan.ok and not asks
+    unchecked = [] if is_said_at_end else list(unchecked_lines(assessment))
+    if control.as_json:
+        print_as_messages((*warnings, *unchecked))
+        return
+    print_pairs((*_lines(plan), *warnings))
+    print_pairs(unchecked)
+    downgrade.print_obstacles(plan)
+    if plan.ok:
+        print()
+
+
 def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     version = plain(plan.version)
     yield "rollback", f"to {version}: {downgrade.verdict_text(plan)}"
@@ -207,5 +231,3 @@ def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     elif plan.ok and not plan.gives_up:
         shared = f"{version} can read all {plan.records} records" if plan.records else "none shared"
         yield "data", f"{shared}; what programs store elsewhere is not checked"
-    for warning in plan.warnings:
-        yield "warning", plain(warning)

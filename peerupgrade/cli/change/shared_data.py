@@ -12,6 +12,7 @@ from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
+from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
 from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
@@ -269,6 +270,8 @@ async def repartition(
     else:
         message = "the records are being moved; peerupgrade data show shows the progress"
     target.print_outcome(client, message)
+    if wait:
+        await print_problems(client)
 
 
 _RESOLVED = {"retry": "will be converted again", "skip": "are skipped", "delete": "are deleted"}

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import sys
-from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -13,12 +12,12 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
+from peerupgrade.api.assessing import concerns_of
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, goal_of, is_doing_it, judge
-from peerupgrade.api.structs.status import Health
-from peerupgrade.api.structs.strategy import strategy_of
-from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
+from peerupgrade.api.rollout_goal import Goal, goal_of, identified, is_doing_it, judge
+from peerupgrade.api.structs.upgrade import Rollout, Upgrade, UpgradePlan
 from peerupgrade.cli.change.each_node import send_for
+from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.duration import DURATION
@@ -29,28 +28,38 @@ from peerupgrade.cli.options.strategy import (
     ChosenStrategy,
     NewVersion,
 )
-from peerupgrade.cli.options.target import DEFAULT, NodeNames, Target, connect, next_poll
+from peerupgrade.cli.options.target import DEFAULT, NodeNames, Target, choose, connect, next_poll
 from peerupgrade.cli.terminal import rollout_progress
-from peerupgrade.cli.terminal.descriptions import hold_text, print_blockers, strategy_text
+from peerupgrade.cli.terminal.assessment import (
+    ask_for_assessment,
+    assess_beside,
+    finding_lines,
+    print_as_messages,
+    unchecked_lines,
+)
+from peerupgrade.cli.terminal.rollout_screen import print_end, print_rollout
 from peerupgrade.cli.terminal.show import (
     Outage,
-    print_hidden,
     print_message,
-    print_pairs,
-    print_staleness,
-    print_table,
-    split_rows,
 )
-from peerupgrade.cli.terminal.values import age, moment, plain, span
-from peerupgrade.core.model.names import join_names
-from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
+from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.errors import ConfigError, ExitCode, NotFoundError, RefusedError, UnavailableError
+from peerupgrade.errors import (
+    ConfigError,
+    ExitCode,
+    NotFoundError,
+    PeerUpgradeError,
+    RefusedError,
+    UnavailableError,
+)
 
 _Wait = Annotated[bool, flag("Wait for completion. Ctrl-C stops waiting, not the rollout.")]
 _Timeout = Annotated[
     timedelta | None, DURATION, option("Wait, but at most this long, for example 30m.")
 ]
+_LAST_POLLS = 4
 _ON_REPETITION = (Rule.ROLLOUT_UNDER_WAY, Rule.NOTHING_TO_DO, Rule.EPHEMERAL)
 _Now = Annotated[bool, flag("End the running step immediately instead of waiting for it.")]
 
@@ -90,7 +99,6 @@ class NodeScope:
         return tuple(dict.fromkeys((*self.skip, *others)))
 
 
-_NOTE_CHARS_MAX = 30
 _ALL_NODES = NodeScope()
 
 
@@ -226,6 +234,8 @@ async def start(
     the release of an aborted rollout. The master is upgraded after all other nodes, and first hands
     its role to another node; only nodes with the label upgrade=last come later.
 
+    It prints the warnings of `peerupgrade upgrade plan`, but does not stop for them.
+
     With --wait the exit code is 0 once the nodes have the version, and have switched to it unless
     `peerupgrade hold`, `peerupgrade freeze` or a skipped node prevents that. It is 5 if the rollout
     pauses, is aborted or rolled back, leaves out every node, or outlasts --timeout, and if a
@@ -238,8 +248,12 @@ async def start(
         peerupgrade upgrade start 2.0 --budget 25% --window "mon-fri 22:00-05:00"
         peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
     """
-    client = connect(control)
-    skip = await scope.left_out(client)
+    asked = choose(control)
+    client = asked.client
+    skip, plan = await scope.left_out(client), None
+    if not scope.prepare_only:  # which takes no node down
+        with suppress(PeerUpgradeError):  # the start itself reports whatever forbids it
+            plan = await ask_for_plan(asked, version, scope.lowest_supported, skip, chosen)
     try:
         upgrade = await client.start_upgrade(
             version=version,
@@ -257,9 +271,19 @@ async def start(
         if code is None:
             raise
         return code
-    for warning in upgrade.warnings:
-        print_message(f"warning: {warning}")
+    assessment = await assess_beside(client, upgrade)
+    print_as_messages(_start_warnings(plan, assessment))
+    if not control.waits:  # otherwise the end of the rollout says it
+        print_as_messages(unchecked_lines(assessment))
     return await control.finish(client, upgrade, f"the rollout to {version} started")
+
+
+def _start_warnings(plan: UpgradePlan | None, assessment: Assessment) -> Iterator[tuple[str, str]]:
+    """Yield all that `upgrade plan` would have warned of, or at least what the start has found."""
+    plan = plan or UpgradePlan(warnings=assessment.risks)
+    yield from plan_warnings(plan, assessment)
+    for concern in concerns_of(plan.blockers):
+        yield "warning", f"the upgrade will wait, because {plain(concern.evidence)}"
 
 
 @command("restart", responds="start_task")
@@ -337,7 +361,8 @@ async def status(*, wait: _Wait = False, timeout: _Timeout = None, target: Targe
     if wait or timeout is not None:
         goal = Goal(goal_of(upgrade).rollout_id)
         return await _wait_for(goal, target, client, upgrade, timeout)
-    await _show(target, client, upgrade)
+    if not target.printed_json(client):
+        print_rollout(upgrade, await ask_for_assessment(client, upgrade))
     return ExitCode.OK
 
 
@@ -469,12 +494,12 @@ async def _wait_for(
     goal: Goal, target: Target, client: Client, upgrade: Upgrade, timeout: timedelta | None
 ) -> int:
     """Print a rollout's progress until it has succeeded or failed; return the exit code."""
-    goal = goal.identified(upgrade)
+    goal = identified(goal, upgrade)
     reported, outage, delays = "", Outage(), rollout_progress.Delays()
     answers = True
     try:
         async with asyncio.timeout(None if timeout is None else timeout.total_seconds()):
-            while (verdict := judge(goal, upgrade)) is None:
+            while judge(goal, upgrade) is None:
                 if (progress := rollout_progress.waiting_text(upgrade)) not in ("", reported):
                     reported = progress
                     print_message(progress)
@@ -490,23 +515,37 @@ async def _wait_for(
                     answers = False
                     continue
                 outage.end()
-                client, goal, answers = latest, goal.identified(upgrade), True
+                client, goal, answers = latest, identified(goal, upgrade), True
     except TimeoutError:
         target.printed_json(client)
         awaited = rollout_progress.timeout_text(upgrade) if answers else "no node answers"
+        print_as_messages(finding_lines(upgrade.unchecked))
         print_message(f"the time of --timeout is over, and {awaited}")
         print_message(f"to wait again: peerupgrade {_command_that_waits(goal, upgrade)} --wait")
         return ExitCode.NOT_SETTLED
-    if goal.rollout_id and not verdict.failure:
-        print_message(rollout_progress.finished_text(upgrade, goal.rollout_id))
-    await _show(target, client, upgrade)
-    sys.stdout.flush()  # or a log of both streams has the verdict in the middle of the screen
-    if not verdict.failure:
-        for failure in rollout_progress.failures(upgrade).values():  # such as on a skipped node
-            print_message(f"warning: the rollout has ended, but {failure}; see peerupgrade why")
-    elif not target.as_json:
-        print_message(rollout_progress.with_failed_nodes(verdict.failure, upgrade))
-    return ExitCode.NOT_SETTLED if verdict.failure else ExitCode.OK
+    upgrade = await _after_last_steps(goal, client, upgrade)
+    return print_end(target, client, upgrade, goal, await assess_beside(client, upgrade, goal))
+
+
+async def _after_last_steps(goal: Goal, client: Client, upgrade: Upgrade) -> Upgrade:
+    """Give a success a moment to finish what follows it, and return the last such response.
+
+    The master completes an upgrade just after the nodes have switched. Without this wait, the last
+    screen would often say "In progress".
+    """
+    for _ in range(_LAST_POLLS):
+        outcome, received = judge(goal, upgrade), client.received
+        if outcome is None or not outcome.may_clear:
+            break
+        await next_poll()
+        with suppress(NotFoundError, UnavailableError):
+            later = await client.upgrade()
+            if (outcome := judge(goal, later)) is not None and not outcome.failure:
+                upgrade = later
+                continue
+        client.received = received
+        break
+    return upgrade
 
 
 def _command_that_waits(goal: Goal, upgrade: Upgrade) -> str:
@@ -514,102 +553,3 @@ def _command_that_waits(goal: Goal, upgrade: Upgrade) -> str:
     # `upgrade status --wait` takes a completed rollback for a failure of the upgrade.
     is_rollback = goal.rolls_back and upgrade.rollout is not None and upgrade.rollback_to
     return f"rollback {plain(upgrade.rollback_to)}" if is_rollback else "upgrade status"
-
-
-# --- output ---------------------------------------------------------------------------------------
-
-
-async def _show(target: Target, client: Client, upgrade: Upgrade) -> None:
-    if target.printed_json(client):
-        return
-    print_staleness(upgrade)
-    state = await rollout_progress.headline_text(client, upgrade.blockers, upgrade, brief=True)
-    print_pairs((("state", state), *_pairs(upgrade)))
-    if upgrade.rollout is not None:
-        _print_members(upgrade.rollout, upgrade)
-    print_blockers(upgrade.blockers, upgrade.now_ms, apart=True)
-
-
-def _print_members(rollout: Rollout, upgrade: Upgrade) -> None:
-    """Print a table of the nodes of a rollout.
-
-    A long error is replaced by "see below" if the list of problems under the table also shows it.
-    """
-    told = {blocker.subject: blocker.evidence for blocker in upgrade.blockers if blocker.subject}
-
-    def note_on(member: RolloutMember) -> str:
-        health = member.health
-        why = member.note or (health.note if health is not None else "")
-        note = member.note or _health_text(health, upgrade.now_ms)
-        is_below = len(why) > _NOTE_CHARS_MAX and why in told.get(member.name, "")
-        return note.replace(why, "see below") if is_below else note
-
-    def is_notable(member: RolloutMember) -> bool:
-        is_up = member.membership == "serving" and member.reachable is not False
-        return rollout_progress.is_busy(member) or not is_up or bool(note_on(member))
-
-    shown, hidden = split_rows(rollout.members, is_notable)
-    print()
-    print_table(
-        ("NODE", "ZONE", "INSTALLED", "MEMBERSHIP", "STATE", "STEP", "NOTE"),
-        (
-            (
-                member.name,
-                member.zone,
-                member.installed,
-                "unreachable" if member.reachable is False else member.membership,
-                member.state.replace("_", " "),
-                rollout_progress.step_text(member) if rollout_progress.has_step(member) else "",
-                note_on(member),
-            )
-            for member in shown
-        ),
-    )
-    print_hidden(Counter(member.state.replace("_", " ") for member in hidden))
-
-
-def _health_text(health: Health | None, now_ms: int | None) -> str:
-    """Describe the state of an unhealthy program and its duration; "" if healthy or not probed."""
-    if health is None or health.state == "healthy":
-        return ""
-    since = f" for {age(health.since_ms, now_ms)}" if health.since_ms else ""
-    return f"{plain(health.state)}{since}: {health.note}".removesuffix(": ")
-
-
-def _pairs(upgrade: Upgrade) -> Iterator[tuple[str, str]]:
-    rollout = upgrade.rollout
-    if rollout is None:
-        yield "rollout", "none"
-    else:
-        yield from _rollout_lines(upgrade, rollout)
-    for ended in filter(None, (upgrade.last_rollout, upgrade.last_task)):
-        skipped = f", without {plain(join_names(ended.skipped))}" if ended.skipped else ""
-        cause = f" because {plain(ended.cause)}" if ended.cause else ""
-        what = ended.task if ended.turn_kind.keeps_version else ended.version
-        how = f"{plain(what)} {plain(ended.outcome)}{cause}{skipped}"
-        yield "last", f"{how} at {moment(ended.ended_at)}, took {span(ended.duration_s)}"
-    for warning in upgrade.warnings:
-        yield "warning", plain(warning)
-
-
-def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, str]]:
-    now_ms = upgrade.now_ms
-    reason = f": {plain(rollout.reason)}" if rollout.reason else ""
-    since = age(rollout.started_at_ms, now_ms)
-    yield (
-        "rollout",
-        f"{rollout_progress.goal_text(rollout)}, by {plain(rollout.by)}{reason}, for {since}",
-    )
-    yield "progress", rollout_progress.rollout_text(upgrade, rollout)
-    if rollout.strategy is not None:
-        yield "strategy", strategy_text(strategy_of(rollout.strategy), len(rollout.failed))
-    told = " ".join(plain(blocker.evidence) for blocker in upgrade.blockers)
-    once = partial(rollout_progress.without_errors, rollout=rollout, told=told)
-    if rollout.pause is not None:
-        paused = once(hold_text(rollout.pause, now_ms))
-        yield "paused", rollout_progress.with_failed_nodes(paused, upgrade)
-    if rollout.rollback:
-        cause = f", because {once(plain(rollout.cause))}" if rollout.cause else ""
-        yield "rollback", f"every node returns to the last good release{cause}"
-    if rollout.phase is RolloutPhase.ABORTED:
-        yield "aborted", "it ends once the nodes that are down are back"

@@ -8,20 +8,20 @@ from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
-from msgspec.json import decode, encode
-from msgspec.structs import replace
 
 from peerupgrade.api import old_names
-from peerupgrade.api.member_states import MemberState, shown_state
+from peerupgrade.api.assessing import concerns_of
 from peerupgrade.api.structs.conversion import CollectionRehearsal
 from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, UpgradePlan
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy, NewVersion
 from peerupgrade.cli.options.target import DEFAULT, Target, choose
+from peerupgrade.cli.terminal.assessment import assess_beside, unchecked_lines
 from peerupgrade.cli.terminal.descriptions import (
     author_text,
     hold_text,
@@ -37,6 +37,8 @@ from peerupgrade.cli.terminal.show import (
     split_rows,
 )
 from peerupgrade.cli.terminal.values import age, local_moment, plain, span, yes_no
+from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.member_states import MemberState, shown_state
 from peerupgrade.core.model.names import join_names
 from peerupgrade.errors import ExitCode
 
@@ -78,42 +80,22 @@ async def plan(
     """
     asked = choose(target)
     client = asked.client
-    response = await client.plan_upgrade(
-        version=version,
-        lowest_supported=scope.lowest_supported,
-        skip=await scope.left_out(client),
-        sample=sample,
-        strategy=chosen.given() or None,  # older nodes only know options that are used
-    )
-    if asked.visitor is not None:
-        response = replace(response, warnings=(*response.warnings, *_unchecked(response)))
-        client.received = encode({**decode(client.received), "warnings": response.warnings})
+    skip = await scope.left_out(client)
+    response = await ask_for_plan(asked, version, scope.lowest_supported, skip, chosen, sample)
     if not target.printed_json(client):
-        _print_plan(response)
+        _print_plan(response, await assess_beside(client, await client.upgrade()))
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
 
 
-def _unchecked(plan: UpgradePlan) -> Iterator[str]:
-    """Yield warnings about the checks that need a node, for a plan that was made from the store."""
-    yield (
-        "no node was asked, so this plan could not check whether the nodes answer gossip, and"
-        f" whether their commands can run for {plan.version}; repeat it on a machine with a node"
-    )
-    if not plan.lowest_supported:
-        yield (
-            f"this plan could not check whether {plan.version} supports the acting version, because"
-            " only a node can run lowest_supported_command; give --lowest-supported"
-        )
-
-
-def _print_plan(plan: UpgradePlan) -> None:
+def _print_plan(plan: UpgradePlan, assessment: Assessment) -> None:
     print_staleness(plan)
-    print_pairs(_plan_lines(plan))
+    print_pairs((*_plan_lines(plan), *plan_warnings(plan, assessment)))
+    print_pairs(unchecked_lines(assessment))
     _print_order(plan)
     if plan.collections:
         print()
         _print_conversions(plan.collections)
-    print_blockers(plan.blockers, plan.now_ms, apart=True)
+    print_blockers(concerns_of(plan.blockers), plan.now_ms, apart=True)
 
 
 def _print_order(plan: UpgradePlan) -> None:
@@ -186,8 +168,6 @@ def _plan_lines(plan: UpgradePlan) -> Iterator[tuple[str, str]]:
         yield "unknown", f"{what}: no member has this version yet"
     if plan.no_rehearsal:
         yield "rehearsal", f"none: {plain(plan.no_rehearsal)}"
-    for warning in plan.warnings:
-        yield "warning", plain(warning)
 
 
 def _zone_lines(plan: UpgradePlan) -> Iterator[tuple[str, str]]:

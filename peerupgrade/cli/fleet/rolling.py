@@ -14,10 +14,12 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct, field
 
+from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.rollout_goal import Goal, Verdict, goal_of, judge_migrations
+from peerupgrade.api.rollout_goal import Goal, goal_of, identified
 from peerupgrade.api.structs.upgrade import Upgrade
 from peerupgrade.cli.fleet.clusters import ClusterState, Fleet, FleetCluster, read_cluster
+from peerupgrade.core.assessment.outcome import Outcome, outcome_of_migrations
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import RefusedError
@@ -100,7 +102,7 @@ async def _until_complete(cluster: FleetCluster, goal: Goal, report: Report) -> 
     watch = _Watch(report)
     while True:
         state = await watch.poll(cluster)
-        goal = goal.identified(watch.upgrade)
+        goal = identified(goal, watch.upgrade)
         if state.state == "ready" and not watch.upgrade.switch_pending:
             break
         await asyncio.sleep(_POLL_S)
@@ -109,6 +111,8 @@ async def _until_complete(cluster: FleetCluster, goal: Goal, report: Report) -> 
         raise _needs_operator(state, f"its rollout is not done, and it acts at {state.acting}")
     if ended.all_left_out:
         raise _needs_operator(state, "every node was left out")
+    for finding in watch.upgrade.unchecked:
+        report(cluster.name, f"{finding.subject}: {finding.text}; {finding.hint}")
 
 
 async def _until_switched(cluster: FleetCluster, report: Report) -> None:
@@ -119,7 +123,8 @@ async def _until_switched(cluster: FleetCluster, report: Report) -> None:
     watch = _Watch(report)
     while True:
         await watch.poll(cluster)
-        if not watch.upgrade.switch_pending and judge_migrations(watch.upgrade) == Verdict():
+        migrated = outcome_of_migrations(seen_in(watch.upgrade))
+        if not watch.upgrade.switch_pending and migrated == Outcome():
             return
         await asyncio.sleep(_POLL_S)
 
@@ -162,7 +167,9 @@ class _Watch:
             self._blocked_since_s = now_s
         is_stuck = self._blocked_since_s is not None and now_s > self._blocked_since_s + _PATIENCE_S
         # Patience would never end for a migration, because each attempt looks like progress.
-        migrated = judge_migrations(self.upgrade) if state.state == "blocked" else None
+        migrated = (
+            outcome_of_migrations(seen_in(self.upgrade)) if state.state == "blocked" else None
+        )
         if state.state == "paused" or is_stuck or (migrated and migrated.failure):
             raise _needs_operator(state, state.note)
         return state

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from peerupgrade.api.member_states import MemberState, shown_state
 from peerupgrade.api.structs.members import ExcludedMember, Member, Reachability, Topology
 from peerupgrade.api.structs.status import DegradedMember
 from peerupgrade.cli.declare import command
@@ -12,6 +11,7 @@ from peerupgrade.cli.options.target import DEFAULT, Target, connect
 from peerupgrade.cli.terminal.descriptions import author_text
 from peerupgrade.cli.terminal.show import print_item, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, plain, span
+from peerupgrade.core.assessment.member_states import MemberState, shown_state
 
 _GOSSIP_HEADINGS = ("GOSSIP", "LAST SEEN", "RTT MS", "GOSSIP ADDRESS")
 _LAPSED_MAX = 3  # a platform may kill hundreds of containers in an hour
@@ -24,7 +24,9 @@ async def members(*, target: Target = DEFAULT) -> None:
     STATE is the worst known state of a member, and how long it has lasted: suspected,
     unreachable ("failed" in JSON), standby, away, unhealthy or drained; otherwise serving.
     OPERATING is the version that the member behaves as. LOWEST is the oldest version
-    that its software supports (the setting lowest_supported).
+    that its software supports (the setting lowest_supported). RELEASE says how it is known that
+    the program runs the installed release: the node is embedded in it, a version probe has asked
+    it, or that is not checked.
 
     If the store is unreachable, a note says so, and the data comes from gossip: the packets that
     nodes send to each other directly. A node that gossips but is not a member is "not registered".
@@ -42,7 +44,17 @@ async def members(*, target: Target = DEFAULT) -> None:
     print_staleness(response)
     builds = ("BUILD",) if any("build" in member.labels for member in response.members) else ()
     print_table(
-        ("NAME", "STATE", "INSTALLED", *builds, "OPERATING", "LOWEST", "ROLE", "ADDRESS"),
+        (
+            "NAME",
+            "STATE",
+            "INSTALLED",
+            *builds,
+            "OPERATING",
+            "LOWEST",
+            "ROLE",
+            "ADDRESS",
+            "RELEASE",
+        ),
         (
             (
                 member.name,
@@ -53,6 +65,7 @@ async def members(*, target: Target = DEFAULT) -> None:
                 "any" if member.lowest_supported == "0" else member.lowest_supported,
                 "master" if member.master else "",
                 (member.address or "").removeprefix("http://"),
+                member.release_evidence,
             )
             for member in response.members
         ),

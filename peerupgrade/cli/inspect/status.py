@@ -8,27 +8,30 @@ from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
+from msgspec.structs import replace
 
-from peerupgrade.api.concerns import headline_of_why, is_finished, stopped_by
+from peerupgrade.api.assessing import NOTIFICATIONS, as_findings
 from peerupgrade.api.structs.conversion import StepProgress
 from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade
-from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.common import flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect
 from peerupgrade.cli.terminal import descriptions
+from peerupgrade.cli.terminal.assessment import ask_for_assessment, remark_lines, unchecked_lines
 from peerupgrade.cli.terminal.pictures import PictureFile, save_picture
 from peerupgrade.cli.terminal.rollout_progress import (
     goal_text,
-    headline_text,
     short_progress,
     without_errors,
 )
 from peerupgrade.cli.terminal.show import print_message, print_pairs, print_staleness, print_table
 from peerupgrade.cli.terminal.values import age, moment, plain, span, yes_no
+from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.troubles import MEMBERS
+from peerupgrade.core.assessment.verdict import ClusterVerdict
 from peerupgrade.core.explain.rollout_timeline import with_shown_steps
 from peerupgrade.core.model.history import change_text, kind_of
 from peerupgrade.core.raising.acting import DecisionKind
@@ -47,6 +50,7 @@ async def status(
     """Show the cluster on one screen.
 
     It shows the cluster's versions, the progress of an upgrade, and whether an operator is needed.
+    A line "not checked" names what that verdict would not notice, for lack of a probe.
 
     Examples:
         peerupgrade status
@@ -62,8 +66,11 @@ async def status(
         upgrade = await chosen.client.upgrade()
         node = plain(cluster.answered_by)
         name = f"{chosen.cluster}, reported by {node}" if chosen.cluster else f"reported by {node}"
-        state = await headline_text(chosen.client, upgrade.blockers, upgrade)
-        print_pairs((("cluster", name), ("state", state), *_status_lines(cluster, upgrade, state)))
+        assessment = await ask_for_assessment(chosen.client, upgrade)
+        verdict = assessment.verdict
+        state = ("state", plain(verdict.shown_text))
+        print_pairs((("cluster", name), state, *_status_lines(cluster, upgrade, verdict)))
+        print_pairs(remark_lines(assessment, verdict.shown_text))
     return ExitCode.OK
 
 
@@ -95,23 +102,26 @@ async def why(*, target: Target = DEFAULT) -> int:
     """
     client = connect(target)
     response = await client.why()
-    finished = is_finished(response.blockers)
     if not target.printed_json(client):
         print_staleness(response)
-        upgrade = await client.upgrade()
-        members = (await client.members()).members if finished else None
-        print_pairs((("state", plain(headline_of_why(response.blockers, upgrade, members))),))
-        descriptions.print_blockers(response.blockers or (), response.now_ms, apart=True)
-        if finished:
-            print("no blockers")
-        descriptions.print_findings(response.warnings)
-        refused = response.refused_notifications
-        if refused:
-            print_message(
-                f"{counted(len(refused), 'notification')} could not be sent: {refused[-1]};"
-                " correct the receiver, then test it: peerupgrade notify"
-            )
-    return ExitCode.OK if finished else ExitCode.NOT_SETTLED
+        # The exit code follows the blockers of the first response, and so must the words.
+        upgrade = replace(await client.upgrade(), blockers=response.blockers)
+        _print_why(await ask_for_assessment(client, upgrade, response), response.now_ms)
+    return ExitCode.OK if response.blockers == () else ExitCode.NOT_SETTLED
+
+
+def _print_why(assessment: Assessment, now_ms: int | None) -> None:
+    verdict = assessment.verdict.of_why
+    print_pairs((("state", plain(verdict)),))
+    descriptions.print_blockers(assessment.blockers, now_ms, apart=True)
+    if assessment.is_finished:
+        print("no blockers")
+    for note in assessment.warnings:
+        if note.subject == NOTIFICATIONS:
+            print_message(f"{note.text}; {note.hint}")
+        elif note.subject != MEMBERS or note.text not in verdict:
+            descriptions.print_findings(as_findings([note]))
+    print_pairs(unchecked_lines(assessment))
 
 
 @command("history", responds="history")
@@ -219,7 +229,9 @@ def _rollout_lines(
         yield "paused", without_errors(pause, rollout, headline)
 
 
-def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator[tuple[str, str]]:
+def _status_lines(
+    cluster: Cluster, upgrade: Upgrade, verdict: ClusterVerdict
+) -> Iterator[tuple[str, str]]:
     now_ms = cluster.now_ms
     if cluster.live is False:
         yield "not live", f"as of {moment(cluster.as_of)}: {plain(cluster.note)}"
@@ -248,9 +260,9 @@ def _status_lines(cluster: Cluster, upgrade: Upgrade, headline: str) -> Iterator
         where = f" on {plain(job.node)} for {age(job.since_ms, now_ms)}" if job.node else ""
         note = f": {plain(job.note)}" if job.note else ""
         yield "job", f"{plain(job.name)}: {plain(job.state)}{where}{note}"
-    yield from _upgrade_lines(cluster, "unfinished" if stopped_by(upgrade) else "in progress")
+    yield from _upgrade_lines(cluster, "unfinished" if verdict.stopped else "in progress")
     if upgrade.rollout is not None:
-        yield from _rollout_lines(upgrade.rollout, headline, now_ms)
+        yield from _rollout_lines(upgrade.rollout, plain(verdict.shown_text), now_ms)
     if cluster.hold is not None:
         yield "hold", descriptions.hold_text(cluster.hold, now_ms)
     for freeze in cluster.freezes:

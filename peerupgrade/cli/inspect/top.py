@@ -19,17 +19,19 @@ from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
-from peerupgrade.api.concerns import shown_concerns, shown_headline, stopped_by
-from peerupgrade.api.member_states import MemberState
+from peerupgrade.api.assessing import assess_answers
 from peerupgrade.api.structs.members import Member, Members
-from peerupgrade.api.structs.status import Cluster, Why
+from peerupgrade.api.structs.status import Cluster
 from peerupgrade.api.structs.upgrade import RolloutMember, Upgrade
 from peerupgrade.cli.inspect.members import state_text
 from peerupgrade.cli.options.target import Target, choose
 from peerupgrade.cli.terminal import descriptions
+from peerupgrade.cli.terminal.assessment import remark_lines
 from peerupgrade.cli.terminal.quitting import cancelled_by_q
 from peerupgrade.cli.terminal.rollout_progress import goal_text, has_step, rollout_text, step_text
 from peerupgrade.cli.terminal.values import age, moment, plain, span
+from peerupgrade.core.assessment.assess import Assessment
+from peerupgrade.core.assessment.member_states import MemberState
 from peerupgrade.errors import ExitCode, NotFoundError, UnavailableError
 
 _INTERVAL_S = 1.0
@@ -50,7 +52,7 @@ class Answers:
     cluster: Cluster
     members: Members
     upgrade: Upgrade
-    why: Why
+    assessment: Assessment
     at_s: float
 
 
@@ -74,14 +76,10 @@ async def show_live_screen(target: Target) -> int:
 async def _ask(target: Target) -> Answers:
     chosen = choose(target)
     client = chosen.client
-    return Answers(
-        chosen.cluster,
-        await client.cluster(),
-        await client.members(),
-        await client.upgrade(),
-        await client.why(),
-        time.monotonic(),
-    )
+    cluster, members = await client.cluster(), await client.members()
+    upgrade = await client.upgrade()
+    assessment = assess_answers(upgrade, members.members, await client.why())
+    return Answers(chosen.cluster, cluster, members, upgrade, assessment, time.monotonic())
 
 
 class TopScreen:
@@ -108,7 +106,7 @@ class TopScreen:
 
         answers = self.answers
         top = lines(*self._head(), *_cluster_lines(answers.cluster), *_rollout_lines(answers))
-        blockers = lines(*_blockers(answers.why))
+        blockers = lines(*_blockers(answers))
         room = max(0, (options.height or console.height) - len(top) - 2)
         rows = _rows(answers)
         for_members = max(room - len(blockers), room // 2, _MEMBER_LINES_MIN)
@@ -121,11 +119,11 @@ class TopScreen:
 
     def _head(self) -> Iterator[Text]:
         answers, old_s = self.answers, time.monotonic() - self.answers.at_s
-        headline = shown_headline(answers.why.blockers, answers.upgrade, answers.members.members)
+        verdict = answers.assessment.verdict
         name = f"{plain(answers.cluster_name)}: " if answers.cluster_name else ""
         yield Text(
-            f"{name}{plain(headline.text)}",
-            style=_HEADLINES.get(headline.state, "bold"),
+            f"{name}{plain(verdict.shown_text)}",
+            style=_HEADLINES.get(verdict.state, "bold"),
             no_wrap=True,
             overflow="ellipsis",
         )
@@ -178,7 +176,7 @@ def _rollout_lines(answers: Answers) -> Iterator[Text]:
             yield _pair("rollback", plain(rollout.cause or "requested by an operator"), _BUSY)
     elif answers.cluster.upgrade is not None:
         since = age(answers.cluster.upgrade.started_at_ms, answers.cluster.now_ms)
-        state = "unfinished" if stopped_by(upgrade) else "in progress"
+        state = "unfinished" if answers.assessment.verdict.stopped else "in progress"
         yield _pair("upgrade", f"{state} for {since}, without a rollout")
     elif last is not None:
         how = f"{plain(last.before)} -> {plain(last.version)} at {moment(last.ended_at)}"
@@ -189,15 +187,17 @@ def _pair(name: str, value: str, style: str = "") -> Text:
     return Text.assemble((f"{name} ", _DIM), (value, style))
 
 
-def _blockers(why: Why) -> Iterator[RenderableType]:
-    for concern in shown_concerns(why.blockers or ()):
+def _blockers(answers: Answers) -> Iterator[RenderableType]:
+    for concern in answers.assessment.concerns:
         yield Text(
-            descriptions.concern_title(concern, why.now_ms),
+            descriptions.concern_title(concern, answers.upgrade.now_ms),
             style=_BAD if concern.urgent else "bold",
         )
         yield from (
             Padding(Text(line), (0, 0, 0, 4)) for line in descriptions.concern_lines(concern)
         )
+    for name, text in remark_lines(answers.assessment, answers.assessment.verdict.shown_text):
+        yield _pair(name, text)
 
 
 # --- members --------------------------------------------------------------------------------------
@@ -220,7 +220,7 @@ def _rows(answers: Answers) -> list[_Row]:
     in_rollout = {part.name: part for part in rollout.members} if rollout is not None else {}
     urgent = {
         name
-        for concern in shown_concerns(answers.why.blockers or ())
+        for concern in answers.assessment.concerns
         if concern.urgent
         for name in concern.subjects
     }

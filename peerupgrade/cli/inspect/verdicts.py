@@ -5,12 +5,15 @@ from __future__ import annotations
 from typing import Annotated
 
 from cyclopts import Parameter
+from msgspec.json import decode, encode
 
+from peerupgrade.api.assessing import doctor_findings
 from peerupgrade.api.structs.upgrade import Admission, Deployment
 from peerupgrade.base.reading import texts
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
+from peerupgrade.cli.terminal.assessment import assess_beside
 from peerupgrade.cli.terminal.descriptions import print_findings
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.values import plain
@@ -93,6 +96,9 @@ def _outcome(admission: Admission) -> str:
 async def doctor(*, target: Target = DEFAULT) -> int:
     """Check what a node depends on: store, lock servers, gossip, clocks and versions.
 
+    It also warns of members that do not serve and of what no probe checks, and shows what each
+    probe has last received.
+
     Lock servers are the servers on which the master is elected. With --store, the server need not
     have a cluster yet. Exit code: 5 if there are errors, 0 if there are only warnings.
 
@@ -100,7 +106,12 @@ async def doctor(*, target: Target = DEFAULT) -> int:
         peerupgrade doctor --node n2
     """
     client = connect(target, needs_cluster=False)
-    findings = (await client.doctor()).findings
+    response = await client.doctor()
+    findings = response.findings
+    if findings is not None and not response.covers_members:
+        sent = decode(client.received)
+        findings = doctor_findings(await assess_beside(client, await client.upgrade()), findings)
+        client.received = encode({**sent, "findings": findings})
     if not target.printed_json(client):
         print_findings(findings or ())
     wrong = findings is None or any(finding.level == "error" for finding in findings)

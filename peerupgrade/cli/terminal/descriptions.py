@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peerupgrade.api.concerns import find_concerns, shown_code
-from peerupgrade.api.screen_words import ON_UNHEALTHY, shown_author
-from peerupgrade.api.structs.board import Concern
+from peerupgrade.api.screen_words import ON_UNHEALTHY, shown_author, shown_code
 from peerupgrade.api.structs.conversion import CollectionProgress
-from peerupgrade.api.structs.status import Blocker, Finding, Hold, Repartition
+from peerupgrade.api.structs.status import Finding, Hold, Repartition
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.remedies import pasteable
 from peerupgrade.cli.terminal.show import print_item
 from peerupgrade.cli.terminal.values import age, moment, plain, span
+from peerupgrade.core.assessment.concerns import Concern
 from peerupgrade.core.calendar.windows import with_zones
 from peerupgrade.core.model.names import join_names
 from peerupgrade.core.model.rollout_options import ONE_BY_ONE, Strategy, to_options
@@ -26,13 +25,9 @@ _IN_OTHER_WORDS = (
 _USUAL = to_options(ONE_BY_ONE)
 
 
-def print_blockers(blockers: Iterable[Blocker], now_ms: int | None, *, apart: bool = False) -> None:
-    """Print each blocker, with its age, evidence and remedy.
-
-    A blocker that applies to several nodes is printed once. With `apart`, an empty line precedes
-    each.
-    """
-    for concern in find_concerns(blockers):
+def print_blockers(concerns: Iterable[Concern], now_ms: int | None, *, apart: bool = False) -> None:
+    """Print each blocker with its age, evidence and remedy; with `apart`, after an empty line."""
+    for concern in concerns:
         if apart:
             print()
         print_item(concern_title(concern, now_ms), concern_lines(concern))

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
 
-from peerupgrade.api.client import Client
-from peerupgrade.api.concerns import find_concerns, shown_headline
-from peerupgrade.api.rollout_goal import is_outdated
+from peerupgrade.api.assessing import concerns_of, seen_in
 from peerupgrade.api.structs.status import Blocker
 from peerupgrade.api.structs.upgrade import Rollout, RolloutMember, Upgrade
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.terminal.descriptions import concern_lines, progress_bar
 from peerupgrade.cli.terminal.values import plain, span
+from peerupgrade.core.assessment.outcome import is_outdated
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names, names_in_prose
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.core.model.step_names import shown_step
@@ -33,18 +31,6 @@ _FAILURES = (
     rollout_reasons.verify_failed.code,
     member_reasons.program_unhealthy.code,
 )
-
-
-async def headline_text(
-    client: Client, blockers: Sequence[Blocker] | None, upgrade: Upgrade, *, brief: bool = False
-) -> str:
-    """Return the `state` line of a status screen, which says whether an operator must act.
-
-    If there are no blockers, the members are fetched, so that the line can still name a stopped
-    node. `brief` is for screens that list the blockers, too.
-    """
-    members = (await client.members()).members if blockers == () else None
-    return plain(shown_headline(blockers, upgrade, members, brief=brief).text)
 
 
 def without_errors(text: str, rollout: Rollout, told: str) -> str:
@@ -77,7 +63,7 @@ def with_failed_nodes(text: str, upgrade: Upgrade) -> str:
 
 def timeout_text(upgrade: Upgrade) -> str:
     """Say what `--wait` was still waiting for when its time was over."""
-    if is_outdated(upgrade):
+    if is_outdated(seen_in(upgrade)):
         return "the store does not answer or is not verified, so the outcome is not known"
     if upgrade.rollout is not None:
         return "the rollout goes on"
@@ -171,7 +157,7 @@ class Delays:
         rollout = upgrade.rollout
         is_idle = rollout is not None and not any(map(is_busy, rollout.members))
         delays = (blocker for blocker in upgrade.blockers if _is_delay(blocker, rollout))
-        concerns = {(concern.code, concern.subjects): concern for concern in find_concerns(delays)}
+        concerns = {(concern.code, concern.subjects): concern for concern in concerns_of(delays)}
         self._reports = {
             key: self._reports.get(key, 0) + 1
             for key in concerns

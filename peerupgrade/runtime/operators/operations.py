@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -168,6 +169,11 @@ class Operations:
             self._last_snapshot, self._last_snapshot_at_ms = snapshot, unix_ms()
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         shown = _with_record(self._last_snapshot, record)
+        if not live and _has_moved_on(self._last_snapshot, shown):
+            # Blockers would blame the members for what they have long done.
+            report = self._report(None, failure, live, as_of_ms, self._store_now_ms())
+            note = f"{report.note}, and the members have changed since"
+            return dataclasses.replace(report, snapshot=shown, note=note, has_outdated_members=True)
         report = self._report(shown, failure, live, as_of_ms, self._store_now_ms())
         if failure is None and any(
             blocker.code in _NEED_CONNECTIONS for blocker in report.blockers
@@ -614,6 +620,17 @@ def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Sna
     if snapshot is None or record is None or not is_same_and_newer(record, snapshot.record):
         return snapshot
     return snapshot.updated(record=record)
+
+
+def _has_moved_on(read: Snapshot | None, shown: Snapshot | None) -> bool:
+    """True if the record has since seen a turn or a raise, which members take part in."""
+    if read is None or shown is None or read.record is None or shown.record is None:
+        return False
+    before, now = (
+        (one.acting, one.rollout and one.rollout.turns, one.rollout_end, one.task_end)
+        for one in (read.record, shown.record)
+    )
+    return before != now
 
 
 def _store_note(failure: replies.Failed | None, live: bool) -> str:

@@ -12,9 +12,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
 
-from peerupgrade.api.concerns import shown_headline
+from peerupgrade.api.assessing import assess_answers
 from peerupgrade.api.node_view import ClusterReport
-from peerupgrade.api.responses import member_list, upgrade_response
+from peerupgrade.api.responses import member_list, upgrade_response, why_response
+from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.data.partition_requests import Question, execute_dialogue
 from peerupgrade.core.explain.node_status import for_visitor, local_blockers, node_status
 from peerupgrade.core.explain.why import explain, other_failures
@@ -121,11 +122,14 @@ class Operator:
         blockers = tuple(explain(seen, seen.now_ms, liveness, None, own))
         return ClusterReport(blockers, world.store.up, seen.now_ms, "", seen, seen.now_ms, liveness)
 
+    def assessment(self, report: ClusterReport) -> Assessment:
+        """Return what every screen says in the state of a report."""
+        members = member_list(report, self.world.store.state.record, None)
+        return assess_answers(upgrade_response(report, None), members, why_response(report))
+
     def headline(self, report: ClusterReport) -> str:
         """Return the first line of `peerupgrade status`."""
-        upgrade = upgrade_response(report, None)
-        members = member_list(report, self.world.store.state.record, None)
-        return shown_headline(upgrade.blockers, upgrade, members).text
+        return self.assessment(report).verdict.shown_text
 
     def advice(self, report: ClusterReport) -> list[Advice]:
         """Return the errors of refused nodes, and then the blockers, the most urgent first."""

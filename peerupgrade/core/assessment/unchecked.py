@@ -1,0 +1,94 @@
+"""Says what nothing has checked, so that "All is well" claims no more than was seen.
+
+A node that is embedded in its program is evidence of itself. An agent is not: it keeps reporting
+the installed release while its program is stopped, or still runs the code from before a reload.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from peerupgrade.core.assessment.member_states import MemberState
+from peerupgrade.core.assessment.seen import Note, Seen, SeenMember
+from peerupgrade.core.explain.notifications import VARIANTS_MAX
+from peerupgrade.core.model.evidence import ReleaseEvidence
+from peerupgrade.core.model.member import HealthState
+from peerupgrade.core.model.names import names_in_prose
+
+NOT_CHECKED = "not checked"
+_NODES = "\0"  # stands for the names of the nodes until equal notes have been merged
+_VERSION_PROBE = "version_url or version_command"
+_WORKS = f"whether the program works on {_NODES}"
+_RELEASE = f"which release runs on {_NODES}"
+
+
+def unchecked_of(members: Iterable[SeenMember]) -> tuple[Note, ...]:
+    """Return one note for each gap in the evidence, with all the members that have it."""
+    registered = (member for member in members if member.registered is not False)
+    return _merged((member.name, gap) for member in registered for gap in _gaps(member))
+
+
+def _gaps(member: SeenMember) -> Iterator[Note]:
+    evidence, health = member.release_evidence or ReleaseEvidence.UNKNOWN, member.health
+    if evidence == ReleaseEvidence.UNKNOWN:
+        yield Note(
+            NOT_CHECKED,
+            f"{_RELEASE}, unless an older peerupgrade checks it without saying so",
+            f"upgrade peerupgrade itself, and give each agent {_VERSION_PROBE}",
+        )
+    elif evidence == ReleaseEvidence.NOT_CHECKED:
+        if health is None:
+            yield Note(NOT_CHECKED, _WORKS, "set health_url, health_command or run")
+        yield Note(NOT_CHECKED, _RELEASE, f"set {_VERSION_PROBE}")
+        # The install step may restart the program itself, which a version probe would show.
+        if member.lacks_restart:
+            text = f"whether anything restarts the program on {_NODES} after the install step"
+            yield Note(NOT_CHECKED, text, "set restart_command or run")
+    if health is None:
+        return
+    for answer in health.answers:
+        if answer.proves_nothing:
+            yield Note(
+                NOT_CHECKED,
+                f"{_WORKS}, because {answer.setting} gets only {answer.text}",
+                "name the health page itself, or send the probe_headers that avoid the redirect",
+            )
+    is_in_service = member.state == MemberState.SERVING and not member.has_slot
+    if is_in_service and health.state == HealthState.UNKNOWN:
+        yield Note(NOT_CHECKED, f"{_WORKS}, whose health is not known yet", "ask again in a moment")
+
+
+def probe_notes(seen: Seen, *, are_healthy: bool) -> tuple[Note, ...]:
+    """Say what the probes have last received, on the healthy members or on all others."""
+    return _merged(
+        (member.name, Note(answer.setting, f"on {_NODES}, it has last received {answer.text}"))
+        for member in seen.current_members
+        if member.health is not None and _is_healthy(member) == are_healthy
+        for answer in member.health.answers
+    )
+
+
+def _is_healthy(member: SeenMember) -> bool:
+    """False for a silent member, too, because its last report says nothing about the present."""
+    health = member.health
+    is_passing = health is not None and health.state == HealthState.HEALTHY and not health.note
+    return is_passing and member.state == MemberState.SERVING
+
+
+def _merged(notes: Iterable[tuple[str, Note]]) -> tuple[Note, ...]:
+    """Merge the equal notes of different members, and insert the members' names.
+
+    An answer may differ on each of a thousand hosts, so only the first few of each kind are quoted.
+    """
+    kinds: dict[tuple[str, str], dict[str, list[str]]] = {}
+    for name, note in notes:
+        kinds.setdefault((note.subject, note.hint), {}).setdefault(note.text, []).append(name)
+    merged = []
+    for (subject, hint), names_by_text in kinds.items():
+        texts = [
+            text.replace(_NODES, names_in_prose(names), 1) for text, names in names_by_text.items()
+        ]
+        if others := [name for names in [*names_by_text.values()][VARIANTS_MAX:] for name in names]:
+            texts[VARIANTS_MAX - 1] += f"; {names_in_prose(others)} got other answers"
+        merged += [Note(subject, text, hint) for text in texts[:VARIANTS_MAX]]
+    return tuple(merged)

@@ -1,0 +1,143 @@
+"""Collects states of the simulator, and renders every screen of an operator in each of them."""
+
+import asyncio
+import html
+import io
+import json
+import re
+from contextlib import aclosing
+from functools import cache
+
+from rich.console import Console
+
+from peerupgrade.api.client import Client
+from peerupgrade.api.structs.status import Doctor
+from peerupgrade.cli.inspect.top import TopScreen, _ask
+from peerupgrade.cli.options.target import Target, connect
+from peerupgrade.core.liveness.conditions import condition_of
+from peerupgrade.core.model.member import ProbeAnswer
+from peerupgrade.core.model.schemes import PEP440
+from peerupgrade.core.model.snapshot import is_formed
+from peerupgrade.lab.sim.advice.operator import Operator
+from peerupgrade.lab.sim.seed_run import STORIES, recreate_story
+from tests.support.values import replace
+
+NEXT = "99.0"
+REDIRECT = ProbeAnswer("health_url", "status 301, a redirect to https://shop/", proves_nothing=True)
+_LOOKS_S = 0.7
+
+
+def conditions(report):
+    snapshot = report.snapshot
+    return {
+        name: condition_of(snapshot.record, member, report.liveness, snapshot.now_ms)
+        for name, member in snapshot.members.items()
+    }
+
+
+def _kind(report):
+    """Return what tells a state from the others, as far as a screen should care."""
+    record = report.snapshot.record
+    return (
+        report.live,
+        frozenset((one.code, one.is_urgent) for one in report.blockers),
+        frozenset(conditions(report).values()),
+        record.rollout and record.rollout.phase,
+        record.rollout_end and record.rollout_end.phase,
+    )
+
+
+@cache
+def states(seed):
+    """Return one report for each kind of state that the stories of a seed pass through."""
+    found = {}
+    for name in STORIES:
+        story = recreate_story(name, seed)
+        operator, agenda = Operator(story.world), story.world.agenda
+
+        def look(operator=operator, agenda=agenda):
+            report = operator.why()
+            if is_formed(report.snapshot) and report.snapshot.record.scheme == PEP440.text:
+                found.setdefault(_kind(report), report)
+            agenda.inspect_at_s = agenda.now_s + _LOOKS_S
+
+        agenda.inspect, agenda.inspect_at_s = look, _LOOKS_S
+        story.play()
+    return found
+
+
+def with_other_probes(report, rng):
+    """Give the agents other probes, which changes nothing but what the screens may claim."""
+
+    def varied(member):
+        health = member.health
+        if health is not None and rng.random() < 0.2:
+            health = replace(health, answers=(REDIRECT,))
+        return replace(member, health=health, asks_version=bool(health) and rng.random() < 0.5)
+
+    members = {name: varied(member) for name, member in report.snapshot.members.items()}
+    return replace(report, snapshot=replace(report.snapshot, members=members))
+
+
+def as_older_node(monkeypatch, fields):
+    """Let the commands get the responses without these fields, as a released node sends them."""
+    decode = Client._decode
+
+    def trimmed(value):
+        if isinstance(value, list):
+            return list(map(trimmed, value))
+        if not isinstance(value, dict):
+            return value
+        return {name: trimmed(inner) for name, inner in value.items() if name not in fields}
+
+    def decode_older(client, kind):
+        sent = {"findings": []} if kind is Doctor else trimmed(json.loads(client.received))
+        client.received = json.dumps(sent).encode()
+        return decode(client, kind)
+
+    monkeypatch.setattr(Client, "_decode", decode_older)
+
+
+def render(node, run, report):
+    """Return the exit code and the text of each screen, with one space between words."""
+    record = report.snapshot.record
+    node.the_report, node.the_gossip, node.findings = report, None, []
+    node.node_status = replace(node.node_status, record=record)
+    node.entries = []
+    commands = {
+        "status": ("status",),
+        "why": ("why",),
+        "doctor": ("doctor",),
+        "upgrade status": ("upgrade", "status"),
+    }
+    if report.live and record.rollout is None:
+        commands["plan"] = ("upgrade", "plan", NEXT)
+        commands["start"] = ("upgrade", "start", NEXT)
+    if report.live:
+        commands["rollback"] = ("rollback", "1.9")
+    if record.rollout is None and record.rollout_end is not None:
+        commands["wait"] = ("upgrade", "status", "--timeout", "0.001s")
+    screens = {}
+    for name, words in commands.items():
+        code, out, err = run(*words)
+        screens[name] = code, f"{out}\n{err}"
+    screens |= {name: (0, text) for name, text in asyncio.run(_other_screens()).items()}
+    return {name: (code, re.sub(" +", " ", text)) for name, (code, text) in screens.items()}
+
+
+async def _other_screens():
+    console = Console(file=io.StringIO(), width=2000, height=200)
+    console.print(TopScreen(await _ask(Target())))
+    client = connect(Target())
+    plain = html.unescape(re.sub("<[^>]+>", "\n", (await client.ui_plain()).partition("</h1>")[2]))
+    async with aclosing(client.board()) as boards:
+        board = await anext(boards)
+    notes = (*board.warnings, *board.why.unchecked)
+    page = (
+        board.headline.shown_text,
+        *(f"{' '.join(one.subjects)}: {one.evidence}" for one in board.concerns),
+        *(f"{one.subject} {one.text} {one.hint}" for one in notes),
+        *(f"{one.name} {one.state}" for one in board.members if one.state != "serving"),
+    )
+    top = console.file.getvalue().removeprefix("blue: ")
+    return {"top": top, "plain page": plain.strip(), "page": "\n".join(page)}
