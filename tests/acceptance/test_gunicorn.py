@@ -84,6 +84,19 @@ class Host:
         code, out, err = await self.agents.typed("a", *command.split())
         return code, out + err
 
+    async def check_screens(self, *, has_version_probe):
+        """Every screen says once that the release is not checked, unless a probe asks for it."""
+        for command in ("status", "why", "doctor", "upgrade status", "upgrade plan 3.0"):
+            said = (await self.typed(command))[1]
+            assert says_unchecked(said) != has_version_probe, said
+        members = (await self.typed("members"))[1].splitlines()[1]
+        assert members.endswith("asked" if has_version_probe else "not checked")
+
+
+def says_unchecked(said):
+    words = " ".join(said.split())
+    return words.count("which release runs on a") == words.count("version_url or") == 1
+
 
 @pytest_asyncio.fixture
 async def host(agents):
@@ -98,6 +111,17 @@ async def test_a_version_probe_notices_a_reload_that_loads_nothing(host):
     assert code == ExitCode.NOT_SETTLED, said
     assert "the program runs 1.0, but 2.0 is installed" in " ".join(said.split())
     assert (host.serving(), await host.acting()) == ("1.0", "1.0")
+    said = " ".join((await host.typed("doctor"))[1].split())
+    assert "warning: version_url on a, it has last received version 1.0" in said
+
+
+async def test_without_a_version_probe_no_screen_vouches_for_a_reload(host):
+    await host.start(RELOAD, has_version_probe=False)
+    code, said = await host.typed("upgrade start 2.0 --soak 0s --wait --timeout 2m")
+    assert (code, host.serving()) == (ExitCode.OK, "1.0")
+    assert "All is well, as far as checked" in said
+    assert says_unchecked(said), said
+    await host.check_screens(has_version_probe=False)
 
 
 @pytest.mark.parametrize("has_version_probe", [True, False], ids=["asked", "not checked"])
@@ -107,3 +131,5 @@ async def test_a_restart_upgrades_and_rolls_back(host, has_version_probe):
         code, said = await host.typed(f"{command} --wait --timeout 2m")
         assert code == ExitCode.OK, said
         assert (host.serving(), await host.acting()) == (version, version)
+        assert says_unchecked(said) != has_version_probe, said
+        await host.check_screens(has_version_probe=has_version_probe)

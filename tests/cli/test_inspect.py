@@ -146,10 +146,19 @@ def test_members_fit_80_columns_and_are_sorted(run, node):
     head, first, second, third, gossip, *known, excluded, slot = (
         line.split() for line in out.splitlines() if line.strip()
     )
-    assert head == ["NAME", "STATE", "INSTALLED", "OPERATING", "LOWEST", "ROLE", "ADDRESS"]
-    assert first == ["n1", "serving", "2.0", "1.0", "1.0", "master", "10.0.0.1:1"]
-    assert second == ["n2", "suspected", "for", "12s", "1.0", "1.0", "1.0", "-", "-"]
-    assert third == ["n4", "not", "registered", "2.0", "-", "1.0", "-", "-"]
+    assert head == [
+        "NAME",
+        "STATE",
+        "INSTALLED",
+        "OPERATING",
+        "LOWEST",
+        "ROLE",
+        "ADDRESS",
+        "RELEASE",
+    ]
+    assert first == ["n1", "serving", "2.0", "1.0", "1.0", "master", "10.0.0.1:1", "asked"]
+    assert second == ["n2", "suspected", "for", "12s", "1.0", "1.0", "1.0", "-", "-", "asked"]
+    assert third == ["n4", "not", "registered", "2.0", "-", "1.0", "-", "-", "-"]
     assert gossip == ["NAME", "GOSSIP", "LAST", "SEEN", "RTT", "MS", "GOSSIP", "ADDRESS"]
     assert known == [
         ["n1", "alive", "-", "-", "10.0.0.1:7946"],

@@ -10,6 +10,7 @@ import pytest
 
 import peerupgrade
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.api.responses import cluster_response
 from peerupgrade.core.mastership import attendance
 from peerupgrade.core.messages.broadcasts import MemberChanged
 from peerupgrade.core.messages.requests import ReadSnapshot, SetHold
@@ -139,6 +140,35 @@ async def test_whoever_begins_to_watch_during_an_outage_sees_the_last_known_stat
     assert not report.live
     assert report.snapshot == known.snapshot
     assert report.as_of_ms == known.as_of_ms
+
+
+async def test_members_from_before_a_raise_are_not_reported_as_current_in_an_outage(tmp_path):
+    def make(name, installed):
+        common = {"store": server.url, "quarantine_s": 0.1, "on_stop": "leave"}
+        directory = str(tmp_path / name)
+        settings = peerupgrade.Settings(
+            name=name, installed=installed, state_dir=directory, **common
+        )
+        return peerupgrade.Node(settings)
+
+    async with EmbeddedServer(tmp_path / "server") as server, make("old", "1.0") as old:
+        await old.wait_settled("1.0")
+        async with make("new", "2.0") as new:
+            assert (await new.operations.report()).blockers
+            await old.stop()
+            await new.wait_settled("2.0")
+            os.kill(server.pid, signal.SIGSTOP)
+            try:
+                async with aclosing(new.operations.follow()) as following:
+                    reports = await asyncio.gather(new.operations.report(), anext(following))
+            finally:
+                os.kill(server.pid, signal.SIGCONT)
+            status = new.status()
+    for report in reports:
+        cluster = cluster_response(report, status, None)
+        assert (cluster.acting, cluster.members_by_installed) == ("2.0", {})
+        assert "the members have changed since" in cluster.note
+        assert "old" not in {blocker.subject for blocker in report.blockers}
 
 
 async def test_messages_that_arrive_before_an_older_reply_are_kept():

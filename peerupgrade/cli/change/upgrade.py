@@ -18,6 +18,7 @@ from peerupgrade.api.rollout_goal import Goal, goal_of, identified, is_doing_it,
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade, UpgradePlan
 from peerupgrade.cli.change.each_node import send_for
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
+from peerupgrade.cli.change.rollout_screen import print_end, print_rollout
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.duration import DURATION
@@ -37,7 +38,6 @@ from peerupgrade.cli.terminal.assessment import (
     print_as_messages,
     unchecked_lines,
 )
-from peerupgrade.cli.terminal.rollout_screen import print_end, print_rollout
 from peerupgrade.cli.terminal.show import (
     Outage,
     print_message,

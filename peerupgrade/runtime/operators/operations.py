@@ -170,10 +170,7 @@ class Operations:
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
         shown = _with_record(self._last_snapshot, record)
         if not live and _has_moved_on(self._last_snapshot, shown):
-            # Blockers would blame the members for what they have long done.
-            report = self._report(None, failure, live, as_of_ms, self._store_now_ms())
-            note = f"{report.note}, and the members have changed since"
-            return dataclasses.replace(report, snapshot=shown, note=note, has_outdated_members=True)
+            return self._outdated_report(shown, failure, as_of_ms)
         report = self._report(shown, failure, live, as_of_ms, self._store_now_ms())
         if failure is None and any(
             blocker.code in _NEED_CONNECTIONS for blocker in report.blockers
@@ -182,6 +179,14 @@ class Operations:
             if failure is not None:
                 return self._report(shown, failure, live, as_of_ms, self._store_now_ms())
         return report
+
+    def _outdated_report(
+        self, shown: Snapshot | None, failure: replies.Failed | None, as_of_ms: int
+    ) -> ClusterReport:
+        """Report on an outage without the members' blockers, which would be long gone."""
+        report = self._report(None, failure, False, as_of_ms, self._store_now_ms())
+        note = f"{report.note}, and the members have changed since"
+        return dataclasses.replace(report, snapshot=shown, note=note, has_outdated_members=True)
 
     async def _refusal_of_new_connections(self) -> replies.Failed | None:
         """Return the failure if the store refuses a test connection, as it does at `maxclients`."""
@@ -216,6 +221,7 @@ class Operations:
         """
         copy, clock = StoreCopy(self._last_snapshot), self.ports.clock
         as_of_ms = self._last_snapshot_at_ms or unix_ms()
+        has_followed = False  # from then on, broadcasts keep the members in step with the record
         listening = asyncio.create_task(self.ports.bus.listen(copy.receive, members=True))
         try:
             while True:
@@ -231,7 +237,11 @@ class Operations:
                 now_ms = self._store_now_ms()
                 as_of_ms = now_ms if live else as_of_ms
                 shown = _with_record(copy.snapshot, self.core.membership.newest_record)
-                yield self._report(shown, failure, live, as_of_ms, now_ms)
+                has_followed |= live
+                if not has_followed and _has_moved_on(self._last_snapshot, shown):
+                    yield self._outdated_report(shown, failure, as_of_ms)
+                else:
+                    yield self._report(shown, failure, live, as_of_ms, now_ms)
                 await asyncio.sleep(_REPORT_INTERVAL_S)
         finally:
             listening.cancel()
