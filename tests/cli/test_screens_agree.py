@@ -13,7 +13,7 @@ from peerupgrade.core.liveness.conditions import MemberCondition
 from tests.cli.screens import as_older_node, conditions, render, states, with_other_probes
 from tests.support.parsing import parse_repetitions_once
 
-_VERDICTS = "All is well|In progress|Waiting|Degraded|Stopp(?:ed|ing)|Action needed|Warning|The "
+_VERDICTS = "All is well|In progress|Waiting|Degraded|Stopped|Stopping|Action needed|Warning|The "
 _WITH_VERDICT = ("status", "upgrade status", "top", "page", "plain page")
 _TROUBLED = (MemberCondition.DOWN, MemberCondition.SUSPECTED, MemberCondition.UNHEALTHY)
 _SINCE_0_5_0 = ("release_evidence", "lacks_restart", "answers", "unchecked")

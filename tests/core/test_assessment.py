@@ -158,9 +158,9 @@ def test_a_success_names_a_member_that_is_down():
     assert outcome(members=[agent("b", state="away")]).reservations == ("b is away",)
 
 
-@pytest.mark.parametrize(("code", "may_clear"), [("not_confirmed", True), ("converting", False)])
-def test_a_success_waits_a_moment_for_the_master_but_not_for_data(code, may_clear):
-    assert outcome(Blocker(code=code, in_progress=True)).may_clear == may_clear
+def test_a_success_gives_the_master_a_moment_but_does_not_wait_for_an_operator():
+    assert outcome(Blocker(code="converting", in_progress=True)).may_clear
+    assert not outcome(HOLD).may_clear
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,6 @@ _ONLY_SLOW = (
     rollout_reasons.verify_failed.code,  # neither does this, and an operator has skipped the node
 )
 _OF_MIGRATIONS = (data_reasons.migration.code, data_reasons.parked.code)
-_OF_DATA = (*_OF_MIGRATIONS, data_reasons.converting.code)
 _ORDERS = (cluster_reasons.hold.code, cluster_reasons.frozen.code)
 _UNVERIFIED = (cluster_reasons.store_unverified.code, member_reasons.not_attached.code)
 _COMPLETED = (RolloutOutcome.DONE, RolloutOutcome.PREPARED)
@@ -63,7 +62,7 @@ class Outcome:
         failure: Why it has not succeeded; "" if it has.
         reservations: After a success, a clause for each thing that is still wrong or unfinished,
             such as a raise that a hold prevents.
-        may_clear: Whether the reservations are expected to pass within seconds.
+        may_clear: Whether the cluster is working on all of them, and may be done in a moment.
     """
 
     failure: str = ""
@@ -88,7 +87,7 @@ def outcome_of(
     unfinished = [f"the cluster{acting} is not done: {'; '.join(told)}"]
     return Outcome(
         reservations=(*faults, *(unfinished if told else ())),
-        may_clear=verdict.is_in_progress and all(one.code not in _OF_DATA for one in blockers),
+        may_clear=verdict.is_in_progress,
     )
 
 
