@@ -17,6 +17,7 @@ from peerupgrade.agent.commands.command_runs import StepPrograms, ask_program
 from peerupgrade.agent.commands.descendants import Descendants
 from peerupgrade.errors import ConfigError
 from tests.support.system import is_alive
+from tests.support.waiting import until
 
 linux = pytest.mark.skipif(sys.platform != "linux", reason="/proc shows what a program started")
 HIDDEN = {
@@ -89,7 +90,7 @@ async def test_a_daemon_started_by_a_step_keeps_running(tmp_path, caplog, redire
     daemon = await pid_in(pid)
     assert is_alive(daemon)
     os.kill(daemon, signal.SIGKILL)
-    assert (f"left process {daemon} running, whose output fills the disk" in caplog.text) == warns
+    assert (f"left process {daemon} running, whose output is discarded" in caplog.text) == warns
 
 
 @linux
@@ -201,3 +202,68 @@ async def test_a_full_or_missing_temporary_directory_fails_no_program(monkeypatc
     assert await ask_program("health_command", "echo good", timeout_s=20) == "good"
     ran = await StepPrograms().run("drain", "echo drained", timeout_s=20, variables={})
     assert (ran.status, ran.output) == (0, "drained")
+
+
+REOPENS = [
+    "echo failed >/dev/stderr",
+    "echo failed >/dev/stdout",
+    "echo failed | tee /dev/stderr >/dev/null",
+    "exec >/dev/fd/2; echo failed",
+]
+
+
+@linux
+@pytest.mark.asyncio
+@pytest.mark.parametrize("script", REOPENS)
+async def test_opening_the_output_again_erases_nothing(script):
+    command = f"sh -c 'echo cause; {script}; echo end; exit 1'"
+    ran = await StepPrograms().run("x", command, timeout_s=60, variables={})
+    assert ran.output.split() == ["cause", "failed", "end"]
+
+
+@linux
+@pytest.mark.asyncio
+async def test_a_query_that_opens_its_output_again_erases_nothing():
+    assert await ask_program("x", "sh -c 'printf 1.; echo 0 >/dev/stdout'", timeout_s=60) == "1.0"
+
+
+@pytest.mark.asyncio
+async def test_a_step_may_print_more_than_is_kept():
+    command = "sh -c 'yes | head -c 3000000; echo end'"
+    ran = await StepPrograms().run("x", command, timeout_s=60, variables={})
+    assert ran.output.endswith("y\nend")
+
+
+# It prints far more than a pipe holds, once the agent is gone.
+PRINTS_LATER = """
+setsid -f sh -c 'echo $$ > PID; until test -e PID.go; do sleep 0.02; done
+head -c 3000000 /dev/zero && echo again >/dev/stderr && echo $$ > PID.printed'
+until test -s PID; do sleep 0.01; done
+"""
+
+
+@linux
+@pytest.mark.asyncio
+@pytest.mark.parametrize("rest", ["", "exec sleep 600"], ids=["it has ended", "it was killed"])
+async def test_a_daemon_prints_after_the_agent_is_gone(tmp_path, rest):
+    (tmp_path / "step.sh").write_text(PRINTS_LATER.replace("PID", str(tmp_path / "pid")) + rest)
+    command = (sys.executable, "-c", STARTS, tmp_path / "running", tmp_path / "step.sh", "leaves")
+    agent = await asyncio.create_subprocess_exec(*command)
+    daemon = await pid_in(tmp_path / "pid")
+    if rest:
+        agent.kill()
+    await agent.wait()
+    (tmp_path / "pid.go").touch()
+    assert await pid_in(tmp_path / "pid.printed") == daemon
+
+
+@linux
+@pytest.mark.asyncio
+async def test_a_daemon_of_a_query_prints_later_and_nothing_outlasts_it(tmp_path):
+    before = set(psutil.Process().children())
+    (tmp_path / "ask.sh").write_text(PRINTS_LATER.replace("PID", str(tmp_path / "pid")))
+    await ask_program("x", f"sh {tmp_path}/ask.sh", timeout_s=60)
+    await StepPrograms().run("x", "true", timeout_s=60, variables={})
+    (tmp_path / "pid.go").touch()
+    await pid_in(tmp_path / "pid.printed")
+    await until(lambda: set(psutil.Process().children()) <= before)

@@ -8,7 +8,7 @@ import pytest
 from peerupgrade.agent.commands.command_runs import StepPrograms
 from peerupgrade.agent.output import output_log, program_output
 from peerupgrade.agent.output.output_log import OutputLog
-from peerupgrade.agent.output.program_output import Lines
+from peerupgrade.agent.output.program_output import Lines, ProgramOutput
 from peerupgrade.base.wording.secrecy import keep_secret
 from tests.support.waiting import until
 
@@ -95,3 +95,14 @@ async def test_what_a_step_prints_is_there_while_it_runs(monkeypatch, tmp_path):
     go_on.touch()
     await running
     assert texts(log) == [("install_command", "begins"), ("install_command", "ends")]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux opens the output again")
+@pytest.mark.asyncio
+async def test_a_program_that_opens_its_output_again_erases_nothing():
+    output = ProgramOutput()
+    script = "echo cause; echo failed >/dev/stderr"
+    program = await asyncio.create_subprocess_shell(script, stdout=output.to, stderr=output.to)
+    output.start()
+    await program.wait()
+    assert await output.tail() == "cause\nfailed\n"

@@ -1,62 +1,94 @@
 """The output of a running command, of which only the end is kept.
 
-Theory of operation: a command writes to a deleted file. A pipe would be simpler, but a daemon that
-the command leaves behind would die of SIGPIPE once nobody reads. While the command runs, the agent
-empties the file whenever it has outgrown a limit, and keeps its end in memory. The command appends,
-so it continues at the start of the emptied file. What it writes between the agent's read and the
-truncation is lost, which only happens to commands that print megabytes.
+Theory of operation: a command writes to a pipe, which the agent reads. A file would not do, because
+`echo failed >/dev/stderr` opens it again, and erases all that was printed before.
+
+But a pipe needs a reader for as long as anything writes to it. Without one, a daemon that the
+command has left behind would die of SIGPIPE. So a small process, the drain, takes over when the
+agent stops reading or dies. It discards the output, and ends when the last writer has ended.
 """
 
 from __future__ import annotations
 
-import ctypes
-import fcntl
+import asyncio
+import logging
 import os
-import tempfile
-from contextlib import ExitStack, suppress
-from typing import IO
+import sys
+from contextlib import suppress
 
+from peerupgrade.adapters.pipe_drain import PipeDrain
 from peerupgrade.base.reading import bounded
 from peerupgrade.base.reading.texts import decode
 from peerupgrade.base.wording.secrecy import masked
 
+log = logging.getLogger("peerupgrade")
+
 OUTPUT_BYTES_MAX = bounded.MIB
 _TAIL_BYTES_MAX = 4096
-_ROOM = bytes(1 << 16)  # the temporary directory is used only if this much can be written there
-_CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
+_PIPE_BYTES_MAX = bounded.MIB  # one read empties the pipe, even if the command has enlarged it
 
 
 class CommandOutput:
-    """Captures stdout or stderr of a command in a temporary file of limited size."""
+    """Captures stdout or stderr of a command, and keeps its end in memory.
+
+    Attributes:
+        to: The write end of the pipe, for the command.
+        size_bytes: How much of the output was read so far, including what was dropped.
+    """
 
     def __init__(self) -> None:
-        self.file = _output_file()
-        fcntl.fcntl(self.file, fcntl.F_SETFL, fcntl.fcntl(self.file, fcntl.F_GETFL) | os.O_APPEND)
-        self._dropped_bytes = 0
-        self._before = b""  # the end of the dropped output
+        self._source, self.to = os.pipe()
+        os.set_blocking(self._source, False)
+        self.size_bytes = 0
+        self._kept = bytearray()
         self._taken_bytes = 0
+        self._drain: PipeDrain | None = None
+        self._loop = asyncio.get_running_loop()
+        self._loop.add_reader(self._source, self._read)
+
+    def outlast_agent(self) -> None:
+        """Start the drain now, so that the command can go on printing if the agent is killed."""
+        if self._drain is not None:
+            return
+        try:
+            self._drain = PipeDrain(self._source)
+        except OSError as error:
+            log.warning(
+                "A daemon that a command leaves running cannot print, because %s cannot be started"
+                " to read that output (%s). Redirect the daemon's output, or restart the agent.",
+                *(sys.executable, error.strerror),
+            )
 
     def close(self) -> None:
-        """Close the temporary file that captures the output."""
-        self.file.close()
+        """Stop reading the output, and leave it to the drain if a process can still write."""
+        self._loop.remove_reader(self._source)
+        os.close(self.to)
+        if self._has_writers():
+            self.outlast_agent()
+            if self._drain is not None:
+                self._drain.take_over()
+        elif self._drain is not None:
+            self._drain.cancel()
+        os.close(self._source)
 
-    @property
-    def size_bytes(self) -> int:
-        """How much the command has written so far, including what was dropped."""
-        return self._dropped_bytes + os.fstat(self.file.fileno()).st_size
+    def _has_writers(self) -> bool:
+        with suppress(BlockingIOError):
+            # The first read may return what the command has printed last.
+            return all(os.read(self._source, _PIPE_BYTES_MAX) for _ in range(2))
+        return True
 
-    def trim(self) -> None:
-        """Empty the capture file if it exceeds the size limit, and keep its end in memory."""
-        if self.size_bytes - self._dropped_bytes > OUTPUT_BYTES_MAX:
-            self._before = bounded.file_end(self.file, OUTPUT_BYTES_MAX)
-            self._dropped_bytes = self.size_bytes
-            os.ftruncate(self.file.fileno(), 0)
+    def _read(self) -> None:
+        with suppress(BlockingIOError):
+            data = os.read(self._source, _PIPE_BYTES_MAX)
+            self.size_bytes += len(data)
+            self._kept += data
+            del self._kept[:-OUTPUT_BYTES_MAX]
 
     def take_new(self) -> bytes:
         """Return the output since the last call; if that exceeds the size limit, only its end."""
-        size_bytes = self.size_bytes
-        new_bytes, self._taken_bytes = size_bytes - self._taken_bytes, size_bytes
-        data = self._end(size_bytes, min(max(new_bytes, 0), OUTPUT_BYTES_MAX))
+        self._read()
+        new_bytes, self._taken_bytes = self.size_bytes - self._taken_bytes, self.size_bytes
+        data = bytes(self._kept[-new_bytes:]) if new_bytes else b""
         if new_bytes > OUTPUT_BYTES_MAX:  # the first line may begin with half a secret
             return (
                 b"\n(output is left out, because there was too much)\n" + data.partition(b"\n")[2]
@@ -65,44 +97,8 @@ class CommandOutput:
 
     def tail(self) -> str:
         """Return the last lines of the command's output, with secrets masked."""
-        size_bytes = self.size_bytes
-        text = decode(self._end(size_bytes, _TAIL_BYTES_MAX), "replace")
-        if size_bytes > _TAIL_BYTES_MAX:  # the first word may be half a secret
+        self._read()
+        text = decode(bytes(self._kept[-_TAIL_BYTES_MAX:]), "replace")
+        if self.size_bytes > _TAIL_BYTES_MAX:  # the first word may be half a secret
             text = text.partition("\n" if "\n" in text else " ")[2]
         return masked(text.strip())
-
-    def _end(self, position: int, count: int) -> bytes:
-        """Return up to `count` bytes of the command's output that end at the offset `position`.
-
-        The command may have written more since that offset was taken.
-        """
-        in_file = position - self._dropped_bytes
-        data = os.pread(self.file.fileno(), min(count, in_file), max(0, in_file - count))
-        return self._before[in_file - count :] + data if count > in_file else data
-
-
-def _output_file() -> IO[bytes]:
-    """Return a temporary file that captures the output of a command.
-
-    The file is in memory if the temporary directory is full or gone. Otherwise a command would fail
-    as soon as it prints a line, and a healthy program would count as unhealthy.
-    """
-    with suppress(OSError), ExitStack() as stack:
-        file = stack.enter_context(tempfile.TemporaryFile(buffering=0))
-        if file.write(_ROOM) == len(_ROOM):
-            file.seek(0)
-            file.truncate()
-            stack.pop_all()
-            return file
-    return _file_in_memory() or tempfile.TemporaryFile()
-
-
-def _file_in_memory() -> IO[bytes] | None:
-    """Return a file that needs no file system, or None if this system cannot make one.
-
-    This calls the C library, because portable builds of Python, such as that of conda-forge, lack
-    `os.memfd_create` even where the system has the function.
-    """
-    create = getattr(ctypes.CDLL(None), "memfd_create", None)
-    descriptor = create(b"output", _CLOSE_ON_EXEC) if create else -1
-    return os.fdopen(descriptor, "w+b") if descriptor >= 0 else None

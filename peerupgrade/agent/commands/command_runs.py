@@ -23,7 +23,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
 from uuid import uuid4
 
 from peerupgrade.agent.commands.command_output import OUTPUT_BYTES_MAX, CommandOutput
@@ -44,7 +43,7 @@ WRITABLE_HINT = "free disk space, or let this user write the directory"
 _SHOWN_CHARS_MAX = 200
 _IDLE_POLL_S = 0.1
 _COPY_S = 0.3
-_TRIM_S = 0.02
+_SIZE_POLL_S = 0.02
 _SHOW_S = 2.0
 
 
@@ -93,14 +92,13 @@ async def ask_program(
             where,
             argv,
             descendants,
-            stdout=output.file,
-            stderr=errors.file,
+            stdout=output.to,
+            stderr=errors.to,
             variables=variables or {},
         )
-        async with _trimmed(output, errors):
-            status = await _until_end(
-                where, process, descendants, timeout_s, answer=output if answer else None
-            )
+        status = await _until_end(
+            where, process, descendants, timeout_s, answer=output if answer else None
+        )
         text, complaint = output.tail(), errors.tail()
         Ran(status, complaint or text).check(where)
         if answer and not text:
@@ -164,8 +162,9 @@ class StepPrograms:
         argv = split_command(where, command)
         await self._end_earlier()
         with self._recorded(where, descendants.name) as note, closing(CommandOutput()) as output:
+            output.outlast_agent()
             process = await start_program(
-                where, argv, descendants, stdout=output.file, stderr=STDOUT, variables=variables
+                where, argv, descendants, stdout=output.to, stderr=STDOUT, variables=variables
             )
             if leaves_program:
                 try:
@@ -173,19 +172,17 @@ class StepPrograms:
                 except ConfigError:
                     await descendants.end()
                     raise
-            async with _trimmed(output), _copied(output, setting):
+            async with _copied(output, setting):
                 ending = _until_end(
                     where, process, descendants, timeout_s, waits=not leaves_program
                 )
                 status = await (ending if show is None else _shown(ending, output, show))
             left = [
-                child.pid
-                for child in await descendants.alive()
-                if _writes_to(child.pid, output.file)
+                child.pid for child in await descendants.alive() if _writes_to(child.pid, output.to)
             ]
             if left:
                 log.warning(
-                    "%s left process %d running, whose output fills the disk in a deleted file:"
+                    "%s left process %d running, whose output is discarded from now on:"
                     " redirect it, for example with >>/var/log/myapp.log 2>&1",
                     *(where, left[0]),
                 )
@@ -247,23 +244,6 @@ class StepPrograms:
 STEP_PROGRAMS = StepPrograms()
 
 
-@asynccontextmanager
-async def _trimmed(*outputs: CommandOutput) -> AsyncIterator[None]:
-    """During the block, cut captured outputs down to their ends, so that they fill no disk."""
-
-    async def trim() -> None:
-        while True:
-            await asyncio.sleep(_TRIM_S)
-            for output in outputs:
-                output.trim()
-
-    trimming = asyncio.create_task(trim())
-    try:
-        yield
-    finally:
-        trimming.cancel()
-
-
 async def _shown(
     status: Awaitable[int], output: CommandOutput, show: Callable[[str], Awaitable[None]]
 ) -> int:
@@ -283,7 +263,7 @@ async def _exit_status(where: str, process: Process, answer: CommandOutput | Non
     if answer is None:
         return await process.wait()
     while True:
-        await finishes_within(process.wait(), _TRIM_S)
+        await finishes_within(process.wait(), _SIZE_POLL_S)
         if answer.size_bytes > OUTPUT_BYTES_MAX:
             raise ProgramError(
                 f"{where} printed more than {OUTPUT_BYTES_MAX:,} bytes",
@@ -353,10 +333,10 @@ async def _copied(output: CommandOutput, source: str) -> AsyncIterator[None]:
         await copying
 
 
-def _writes_to(pid: int, file: IO[bytes]) -> bool:
-    """Check whether a process has `file` as its stdout or stderr; False without /proc."""
+def _writes_to(pid: int, pipe: int) -> bool:
+    """Check whether a process has `pipe` as its stdout or stderr; False without /proc."""
     for fd in (1, 2):
         with suppress(OSError):
-            if os.path.samestat(os.fstat(file.fileno()), Path(f"/proc/{pid}/fd/{fd}").stat()):
+            if os.path.samestat(os.fstat(pipe), Path(f"/proc/{pid}/fd/{fd}").stat()):
                 return True
     return False
