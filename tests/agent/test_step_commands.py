@@ -115,3 +115,34 @@ async def test_a_command_ends_with_the_process_that_runs_it(tmp_path):
         await process.wait()
         while is_alive(int(pid.read_text())):
             await asyncio.sleep(0.02)
+
+
+@pytest.mark.parametrize(
+    ("command", "printed"),
+    [
+        ("printf <%s> {version} a-{version}", "<2 'x><a-2 'x>"),
+        ("printf <%s> '{version}' \"{version}\"", "<2 'x><2 'x>"),
+        (r"printf <%s> {version} \{version\}", "<2 'x><{version}>"),
+    ],
+)
+async def test_a_version_stays_within_its_argument(command, printed):
+    """No such version exists, but commands must not rely on that alone."""
+    settings = AgentSettings(install_command=command.replace("<%s>", "'<%s>'"))
+    run, _ = step_commands(settings)["install"]
+    assert await run(TurnContext("install", "2 'x", "1.0", 1)) == printed
+
+
+@pytest.mark.parametrize("version", ["2.0", "1!2.0+g1", "1:2.0~rc1-1"])
+async def test_a_shell_gets_a_version_as_it_was_written(version):
+    settings = AgentSettings(install_command="""sh -c 'echo {version} "{version}" a/{version}'""")
+    run, _ = step_commands(settings)["install"]
+    printed = await run(TurnContext("install", version, "1.0", 1))
+    assert printed == f"{version} {version} a/{version}"
+
+
+@pytest.mark.parametrize(("task", "given"), [("a b", "a b"), ("restart",) * 2, ("-x\0", "unknown")])
+async def test_a_command_gets_only_tasks_that_the_settings_name(task, given):
+    command = "printenv PEERUPGRADE_TASK"
+    settings = AgentSettings(undrain_command=command, task_commands={"a b": "true"})
+    run, _ = step_commands(settings)["undrain"]
+    assert await run(TurnContext("undrain", "1.0", "1.0", 1, task=task)) == given

@@ -148,3 +148,9 @@ async def test_the_note_of_an_earlier_release_is_understood(step_of, systemd, tm
     assert not await is_done(CONTEXT)
     (tmp_path / "boot_id").write_text("another\n")
     assert await is_done(CONTEXT)
+
+
+async def test_a_task_that_the_settings_lack_is_refused_also_after_the_drain(step_of):
+    run, _ = step_of("true")
+    with pytest.raises(ConfigError, match="this node has no task 'other'"):
+        await run(Mock(task="other", version="1.0"))

@@ -8,7 +8,6 @@ ignored; missing fields come from an older one and get their default.
 
 from __future__ import annotations
 
-import re
 import struct
 import zlib
 from collections.abc import Callable, Mapping
@@ -29,20 +28,22 @@ from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.schemes import parse_version
-from peerupgrade.core.model.versions import VERSION_CHARACTERS, Version
+from peerupgrade.core.model.versions import Version, is_version_text
 from peerupgrade.errors import DataError, VersionError
 
 _T = TypeVar("_T")
 _Fields = dict[str, str | dict[str, str]]
 
-_HINT = "another program may use the same keys, or this peerupgrade is too old for the data"
+_HINT = (
+    "another program may use the same keys, or this peerupgrade is too old for the data; see:"
+    " peerupgrade guide security"
+)
 _NESTED = (ClusterRecord, Member)
 _BY_TEXT: Mapping[type, Callable[[str], object]] = {
     int: int,
     bool: "1".__eq__,
     MembershipState: MembershipState,
 }
-_VERSION, _KEY = re.compile(VERSION_CHARACTERS), re.compile("[0-9]+")
 _DECODER = msgspec.json.Decoder(_Fields)
 _BROADCASTS: Mapping[str, type[broadcasts.Broadcast]] = {
     "record": broadcasts.RecordChanged,
@@ -254,7 +255,8 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
         # TypeError: a map instead of text.
         except (ValueError, TypeError, VersionError, msgspec.MsgspecError, RecursionError) as error:
             raise DataError(
-                f"field {name!r} of a {kind.__name__} cannot be read, it is {text!r:.200}",
+                f"field {name!r} of a {kind.__name__} cannot be read, it is {text!r:.200}"
+                f" ({error!s:.300})",
                 hint=_HINT,
             ) from error
     return values
@@ -264,7 +266,10 @@ def read_values(kind: type, fields: Mapping[str, Any]) -> dict[str, Any]:
 def _readers(kind: type) -> Mapping[str, tuple[Callable[[Any], object], bool, str]]:
     """Return each field's parser, whether "" stands for None, and its name in `_key_names`."""
     hints = get_type_hints(kind)
-    return {name: (*_reader(hints[name]), key) for name, key in _key_names(kind).items()}
+    readers = {name: (*_reader(hints[name]), key) for name, key in _key_names(kind).items()}
+    if kind is ClusterRecord:
+        readers["scheme"] = (_read_scheme, False, "")
+    return readers
 
 
 def _reader(hint: Any) -> tuple[Callable[[Any], object], bool]:
@@ -294,11 +299,16 @@ def _read_version(text: Any, key: Any) -> Version:
 
     Gossip omits the keys of PEP 440 versions, because they follow from the text.
     """
-    if not key:
-        return parse_version(text)
-    if not (_VERSION.fullmatch(text) and _KEY.fullmatch(key)):
-        raise ValueError(f"{text!r:.200} with the key {key!r:.200} is not a version")
-    return Version(key, text)
+    return Version(str.__str__(key), str.__str__(text)) if key else parse_version(text)
+
+
+@lru_cache(maxsize=4)  # a list of versions can be long, and rarely changes
+def _read_scheme(text: Any) -> str:
+    """Check a stored version scheme, because the lines of a list become versions."""
+    for line in str.splitlines(text):
+        if not is_version_text(line):
+            raise ValueError(f"{line!r:.200} is not a version")
+    return str(text)
 
 
 # --- persisted state ------------------------------------------------------------------------------

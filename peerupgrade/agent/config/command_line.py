@@ -13,6 +13,7 @@ from peerupgrade.errors import ConfigError
 
 UNKNOWN_STATUS = 256  # one more than the highest exit status
 _PLACEHOLDER = re.compile(r"(?<!\$)\{(\w+)\}")
+_MARK = "\0"  # no argument can contain it
 _QUOTED = re.compile(r"'[^']*'|\"(?:\\.|[^\"\\])*\"|\\.", re.DOTALL)
 _NEEDS_SHELL = re.compile(
     r"(?<!\S)(?:\d*[<>]\S*|&&|\|\|?|&|;|~/\S*)(?!\S)|(?<=\S);(?!\S)|\$[\w({]|`"
@@ -48,6 +49,18 @@ def split_command(where: str, command: str) -> list[str]:
     if not argv:
         raise ConfigError(f"{where} is empty", hint="give a program and its arguments")
     return argv
+
+
+def with_version(setting: str, command: str, version: str) -> str:
+    """Return a command with `{version}` replaced, in a form that splits into the same arguments.
+
+    The command is split first, so the version can neither add an argument nor end a quotation.
+    """
+    if "{version}" not in command:
+        return command
+    # Mark the places before the split, which would turn an escaped \{version\} into one, too.
+    words = split_command(command_label(setting, command), command.replace("{version}", _MARK))
+    return shlex.join(word.replace(_MARK, version) for word in words)
 
 
 def check_placeholders(where: str, command: str, *known: str, others: bool = False) -> None:

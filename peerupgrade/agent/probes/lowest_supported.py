@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 
 from peerupgrade.agent.agent_node import AgentNode
+from peerupgrade.agent.config.command_line import with_version
 from peerupgrade.agent.probes.health_probes import version_by
 from peerupgrade.core.admission import decide_admission
 from peerupgrade.core.model.rules import Rule
@@ -22,7 +23,7 @@ async def lowest_supported_by(command: str, version: str) -> str:
     """Return the version that `lowest_supported_command` prints, or raise `ConfigError`."""
     return await version_by(
         "lowest_supported_command",
-        command.replace("{version}", version),
+        with_version("lowest_supported_command", command, version),
         _TIMEOUT_S,
         variables={"PEERUPGRADE_VERSION": version},
     )

@@ -18,7 +18,7 @@ import asyncio
 from contextlib import suppress
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
-from peerupgrade.agent.config.command_line import check_placeholders, command_label
+from peerupgrade.agent.config.command_line import check_placeholders, command_label, with_version
 from peerupgrade.base.backoff import Backoff
 from peerupgrade.core.model.hooks import NO_CHECKPOINT, REVERSIBLE, HookPhase
 from peerupgrade.errors import UnavailableError
@@ -64,7 +64,7 @@ class HookCommand:
         await progress.save(checkpoint=NO_CHECKPOINT)
         ran = await STEP_PROGRAMS.run(
             self._setting,
-            self._command.replace("{version}", context.version),
+            with_version(self._setting, self._command, context.version),
             timeout_s=None,
             variables={"PEERUPGRADE_VERSION": context.version, "PEERUPGRADE_PREVIOUS": previous},
             show=show,

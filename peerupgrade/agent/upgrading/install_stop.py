@@ -35,6 +35,7 @@ from peerupgrade.adapters.restart_requests import (
     words_of,
 )
 from peerupgrade.agent.commands.shell_text import calls
+from peerupgrade.agent.config.command_line import with_version
 from peerupgrade.agent.upgrading.reboots import Reboots, is_going_down, reboots
 from peerupgrade.core.rollout.interruptions import Ending
 from peerupgrade.runtime.program.calling import call_step
@@ -68,7 +69,7 @@ class InstallStop:
         async def run(context: TurnContext) -> str | None:
             if self._stopping.is_set():
                 await asyncio.Future()  # the next agent begins it
-            command = self._command.replace("{version}", context.version)
+            command = with_version("install_command", self._command, context.version)
             self._last_sleep = last_sleep(command)
             if ends_by_killing(command):  # SIGKILL would leave no time for a note
                 note(Ending.STOP)

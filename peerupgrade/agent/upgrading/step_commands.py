@@ -6,14 +6,17 @@ import logging
 from functools import partial
 
 from peerupgrade.agent.commands.command_runs import STEP_PROGRAMS, Ran
-from peerupgrade.agent.config.command_line import check_placeholders, command_label
+from peerupgrade.agent.config.command_line import check_placeholders, command_label, with_version
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.steps import STEPS, TurnSteps
+from peerupgrade.agent.upgrading.tasks import has_task
 from peerupgrade.runtime.program.turn_callbacks import IsStepDone, SharedCheck, TurnContext
 
 log = logging.getLogger("peerupgrade")
 
 _REPEATABLE = ("prepare", "verify")  # they change nothing that runs, so nobody is asked about them
+# The name of a task comes from the store, so commands get only names that the settings have.
+_UNKNOWN_TASK = "unknown"
 _DONE = {0: True, 1: False}  # exit status of is_done_command -> whether the step was done
 
 
@@ -65,13 +68,13 @@ async def _run(settings: AgentSettings, setting: str, context: TurnContext) -> R
     command: str = getattr(settings, setting)
     return await STEP_PROGRAMS.run(
         setting,
-        command.replace("{version}", context.version),
+        with_version(setting, command, context.version),
         timeout_s=settings.step_timeout_s,
         variables={
             "PEERUPGRADE_STEP": context.step,
             "PEERUPGRADE_VERSION": context.version,
             "PEERUPGRADE_BEFORE": context.before,
-            "PEERUPGRADE_TASK": context.task,
+            "PEERUPGRADE_TASK": context.task if has_task(settings, context.task) else _UNKNOWN_TASK,
         },
         leaves_program=setting == "restart_command",
     )

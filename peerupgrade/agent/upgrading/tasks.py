@@ -45,11 +45,7 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
     commands, begun = settings.task_commands, directory / "task"
 
     async def check_and_drain(context: TurnContext) -> str | None:
-        if TurnKind.of(context.task) is TurnKind.TASK and context.task not in commands:
-            raise ConfigError(
-                f"this node has no task {context.task!r}",
-                hint=f"give its command: task_commands.{context.task}",
-            )
+        _require_task(settings, context.task)
         return None if drain is None else await call_step(drain, context)
 
     async def run(context: TurnContext) -> str | None:
@@ -57,6 +53,7 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
         if kind.restarts_program:
             chosen = replace if kind.keeps_version else restart
             return None if chosen is None else await call_step(chosen, context)
+        _require_task(settings, context.task)  # the settings or the turn may have changed
         begun.write_text(await current_start())
         return await _run_task(settings, context)
 
@@ -72,6 +69,18 @@ def with_tasks(settings: AgentSettings, steps: TurnSteps, directory: Path) -> Tu
     if replace is not None or commands:
         extended[RESTART] = (run, is_done)
     return extended
+
+
+def has_task(settings: AgentSettings, task: str) -> bool:
+    """Return False if a turn names a task for which this node has no command."""
+    return TurnKind.of(task) is not TurnKind.TASK or task in settings.task_commands
+
+
+def _require_task(settings: AgentSettings, task: str) -> None:
+    if not has_task(settings, task):
+        raise ConfigError(
+            f"this node has no task {task!r}", hint=f"give its command: task_commands.{task}"
+        )
 
 
 async def _run_task(settings: AgentSettings, context: TurnContext) -> str:

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Self, get_args, get_origin, get_type_hints
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr
 
-from peerupgrade.core.model.schemes import VERSION_CHARS_MAX
+from peerupgrade.core.model.versions import VERSION_CHARS_MAX
 
 TEXT_MAX = 500
 _NO_CONTROL_CHARACTERS = {"pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]*$"}

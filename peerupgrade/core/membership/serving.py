@@ -21,8 +21,9 @@ from peerupgrade.core.membership.switching import incompatibility
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.versions import Behaviour, Version
 
-# The behaviour of an operation that began before its node knew the acting version.
-UNKNOWN = Behaviour(Version("", ""))
+# The behaviour of an operation that began before its node knew the acting version. Its key is
+# below that of every real version.
+UNKNOWN = Behaviour(Version("0", "unknown"))
 
 _UNCONFIRMED_STATES = (NodeState.STARTING, NodeState.STANDBY, NodeState.SUSPENDED)
 # These rules are about the state of the store, and say nothing against the node's release.

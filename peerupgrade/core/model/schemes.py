@@ -23,11 +23,10 @@ from functools import cached_property, lru_cache
 from packaging.version import InvalidVersion
 from packaging.version import Version as Pep440
 
-from peerupgrade.core.model.versions import VERSION_CHARACTERS, Version
+from peerupgrade.core.model.versions import VERSION_CHARACTERS, VERSION_CHARS_MAX, Version
 from peerupgrade.errors import ConfigError, VersionError
 
 LIST = "list"
-VERSION_CHARS_MAX = 128
 _LIST_CHARS_MAX = 32_768  # it is in the cluster record
 _DROPPED = re.compile(r"([1-9][0-9]{0,8})-dropped")  # older releases read it as a version
 _LISTABLE = re.compile(rf"[0-9A-Za-z](?:{VERSION_CHARACTERS})?")

@@ -9,6 +9,10 @@ themselves:
 
 So a script in the store can compare versions without knowing the scheme. Keys consist of digits
 only, because the store sorts strings by its locale, and digits sort alike in every locale.
+
+Versions come back from the store, the disk and gossip, and end up in commands and paths. So the
+class itself checks both parts, which also covers every decoder. A text is one word that means
+nothing to a shell, and is neither an option nor a path.
 """
 
 from __future__ import annotations
@@ -18,6 +22,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 VERSION_CHARACTERS = r"[0-9A-Za-z.+~:_!-]+"  # allowed in all schemes
+VERSION_CHARS_MAX = 128
+# Some schemes ignore case, and thereby accept a few more letters, such as the Kelvin sign.
+_TEXT = re.compile(rf"(?=[0-9a-z]){VERSION_CHARACTERS}", re.IGNORECASE)
 _BUILD = re.compile(r"(?:\+|-g(?=[0-9a-f]{4}))(.*)")  # 2.0+g1a2b, 2.0-4-g1a2b
 
 
@@ -27,6 +34,13 @@ class Version:
 
     key: str
     text: str
+
+    def __post_init__(self) -> None:
+        """Raise `ValueError` if no scheme could have produced the text or the key."""
+        if not is_version_text(self.text):
+            raise ValueError(f"{self.text!r:.200} is not a version")
+        if not (self.key.isascii() and self.key.isdigit()):
+            raise ValueError(f"{self.key!r:.200} is not the key of a version")
 
     # Written by hand, because the generated methods build two tuples for each comparison.
     def __eq__(self, other: object) -> bool:
@@ -81,6 +95,11 @@ class Behaviour(NamedTuple):
 
     version: Version
     provisional: Version | None = None
+
+
+def is_version_text(text: str) -> bool:
+    """True if a text has the form that versions have in every scheme."""
+    return len(text) <= VERSION_CHARS_MAX and _TEXT.fullmatch(text) is not None
 
 
 def same_text(version: Version, other: Version) -> bool:

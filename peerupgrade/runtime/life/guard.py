@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Generator
 from functools import wraps
 from typing import Any, TypeVar, cast
 
+from peerupgrade.core.membership.serving import UNKNOWN
 from peerupgrade.errors import ConfigError
 from peerupgrade.runtime.life.gatekeeper import Gatekeeper
 from peerupgrade.runtime.program.guards import Guards, Operation, current_operation
@@ -46,7 +47,8 @@ class Guard:
                 begun[0].end(begun[1])
             raise ConfigError("one guard is used for two blocks", hint="call node.guard() for each")
         self._begun = begun or self._gatekeeper.begin(self._name)
-        return str(self._begun[1].behaviour.version)
+        behaviour = self._begun[1].behaviour
+        return "" if behaviour == UNKNOWN else behaviour.version.text
 
     def __exit__(self, *_error: object) -> None:
         guards, operation = self._begun
