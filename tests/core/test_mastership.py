@@ -11,7 +11,7 @@ from peerupgrade.core.messages.broadcasts import MasterHeartbeat
 from peerupgrade.core.messages.effects import CallLock, CallStore, SetTimer, Timer
 from peerupgrade.core.messages.inputs import TimerFired
 from peerupgrade.core.messages.locks import AcquireLock, ExtendLock, LockReply, ReleaseLock
-from peerupgrade.core.messages.replies import Claimed, Refused, View
+from peerupgrade.core.messages.replies import Claimed, Failed, Refused, View
 from peerupgrade.core.messages.timers import Timers
 
 YES = LockReply(granted=True)
@@ -117,6 +117,15 @@ def test_a_refused_claim_is_no_mastership():
     effects = mastership.claim_replied(0.02, Refused("not_held", View(None, "")))
     assert requests(effects, ReleaseLock) == [0]
     assert not mastership.holding
+
+
+def test_nodes_whose_claims_fail_do_not_pass_the_lock_around_at_once():
+    mastership = made(1)
+    mastership.contend(0.0)
+    mastership.lock_replied(0.01, 0, mastership.round, YES)
+    mastership.claim_replied(0.02, Failed("the record cannot be read", refused=True))
+    assert mastership.receive_release(0.03) == []
+    assert mastership.receive_release(1.1) != []
 
 
 def test_a_late_claim_is_no_mastership():

@@ -410,7 +410,11 @@ class RedisStore:
         elif fields:
             self.known = None
         if raw[0] == "all":
-            return SnapshotRead(_snapshot(view, fields, self._read_members(raw[4]), *raw[5:]))
+            try:
+                return SnapshotRead(_snapshot(view, fields, self._read_members(raw[4]), *raw[5:]))
+            except (KeyError, ValueError) as error:
+                text = f"a count or a note in the store cannot be read ({error!r:.200})"
+                raise DataError(text, hint=_HINT) from error
         return _read_reply(raw, view)
 
     def _read_members(self, stored: Sequence[str]) -> dict[str, Member]:

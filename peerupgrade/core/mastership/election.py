@@ -44,7 +44,7 @@ from peerupgrade.core.messages.locks import (
     ReleaseLock,
     lock_token,
 )
-from peerupgrade.core.messages.replies import Claimed, Reply
+from peerupgrade.core.messages.replies import Claimed, Failed, Reply
 from peerupgrade.core.messages.requests import Claim
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.chance import Rng
@@ -223,6 +223,10 @@ class Mastership:
         """Become master if the store has assigned an epoch while the lock is still valid."""
         if self.phase is not ElectionPhase.CLAIMING:
             return []
+        if isinstance(reply, Failed) and reply.refused:
+            # The next node will fail too, as with a damaged record. If each took the lock as soon
+            # as the other released it, they would flood the store with claims.
+            self._yields_until_s = now + self.ttl_s / 3
         if not isinstance(reply, Claimed) or self._is_expiring(now):
             return self.resign(now, self.ttl_s / 3)
         self.phase = ElectionPhase.HOLDING

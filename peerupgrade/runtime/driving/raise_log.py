@@ -55,7 +55,7 @@ class RaiseLog:
             oldest = sorted(kept, key=int)[: max(0, len(kept) + 1 - _KEPT)]
             text = msgspec.json.encode(timeline).decode()
             await self._store.write_notes(BOOK, {str(revision): text, **dict.fromkeys(oldest, "")})
-        except PeerUpgradeError as error:
+        except (PeerUpgradeError, ValueError) as error:  # another client may have written a note
             log.info("the times of the raise to %s are lost: %s", timeline.version, error)
 
 

@@ -39,10 +39,12 @@ async def report_failing_commands(
 
 async def read_failing_commands(store: Store) -> dict[str, list[ConfigError]]:
     """Return by node the errors of commands that cannot be run, or raise `UnavailableError`."""
-    return {
-        name: [
-            ConfigError(message, hint=hint)
-            for message, hint in msgspec.json.decode(text, type=list[tuple[str, str]])
-        ]
-        for name, text in (await store.read_notes(BOOK)).items()
-    }
+    return {name: _errors_in(text) for name, text in (await store.read_notes(BOOK)).items()}
+
+
+def _errors_in(note: str) -> list[ConfigError]:
+    try:
+        problems = msgspec.json.decode(note, type=list[tuple[str, str]])
+    except msgspec.MsgspecError as error:
+        problems = [(f"its note about its commands is damaged ({error})", "replace its agent")]
+    return [ConfigError(message, hint=hint) for message, hint in problems]

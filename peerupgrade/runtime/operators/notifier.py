@@ -65,6 +65,13 @@ class Notifier:
             except PeerUpgradeError as error:  # the store is down, which `peerupgrade why` reports
                 log.debug("cannot look for notifications: %s", error)
                 await asyncio.sleep(_AGAIN.first_s)
+            except (KeyError, ValueError) as error:  # which would end each master in turn
+                log.error(  # noqa: TRY400 - the data is wrong, and not the code
+                    "No notification is sent, because the history or the notes %r in the store"
+                    " cannot be read (%r). Another program may use the same keys.",
+                    *(self.wanted.book, error),
+                )
+                await asyncio.sleep(_LOOK_S)
 
     def _is_master(self) -> bool:
         return self.operations.core.master.epoch > 0

@@ -88,4 +88,7 @@ async def read_refusals(store: Store) -> list[str]:
     Raises:
         UnavailableError: The store does not answer.
     """
-    return [why for book in BOOKS for why in refusals(await store.read_notes(book))]
+    try:
+        return [why for book in BOOKS for why in refusals(await store.read_notes(book))]
+    except ValueError as error:
+        return [f"its note in the store is damaged ({error}); the master's log names it"]
