@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import os
 import shutil
 import signal
@@ -17,6 +18,7 @@ import pytest
 from peerupgrade.agent.config.configuration import read_configuration
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.steps import load_steps, may_fetch_releases, version_reader, with_commands
+from peerupgrade.agent.steps.environment_copy import EnvironmentCopy
 from peerupgrade.agent.steps.pip import Pip
 from peerupgrade.agent.steps.systemd import Systemd
 from peerupgrade.agent.upgrading.step_commands import step_commands
@@ -592,3 +594,21 @@ async def test_a_unit_of_a_user_may_be_drained_by_a_signal(systemctl):
         "--user kill --kill-who=main --signal=USR1 x",
         "--user kill --kill-who=main --signal=USR2 x",
     ]
+
+
+def test_an_environment_from_the_image_of_a_container_is_restored(tmp_path, monkeypatch):
+    """overlayfs cannot rename the directories of its lower layer."""
+    (tmp_path / "lib").mkdir()
+    (tmp_path / "lib/old.py").touch()
+    copy, rename = EnvironmentCopy(tmp_path), os.rename
+    copy.take("app==1.0")
+    (tmp_path / "lib/old.py").rename(tmp_path / "lib/new.py")
+
+    def as_on_overlayfs(source, target):
+        if source == tmp_path / "lib":
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        rename(source, target)
+
+    monkeypatch.setattr(type(tmp_path), "rename", as_on_overlayfs)
+    copy.restore()
+    assert [path.name for path in (tmp_path / "lib").iterdir()] == ["old.py"]

@@ -8,6 +8,7 @@ changes old ones.
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 from pathlib import Path
@@ -73,13 +74,24 @@ class EnvironmentCopy:
         old.mkdir()
         kept = {entry.name for entry in new.iterdir()}
         for entry in [path for path in self._venv.iterdir() if not path.name.startswith(_OWN)]:
-            entry.rename(old / entry.name)
+            _clear_away(entry, old)
             if entry.name in kept:
                 (new / entry.name).rename(entry)
         for entry in list(new.iterdir()):  # those that the installation had removed
             entry.rename(self._venv / entry.name)
         shutil.rmtree(old)
         new.rmdir()
+
+
+def _clear_away(entry: Path, trash: Path) -> None:
+    """Move a file or directory into `trash`, which takes no time, or else delete it in place."""
+    try:
+        entry.rename(trash / entry.name)
+    except OSError as error:
+        # In a container, overlayfs cannot rename a directory that comes from the image.
+        if error.errno != errno.EXDEV:
+            raise
+        shutil.rmtree(entry)
 
 
 def _link(source: str, target: str) -> None:
