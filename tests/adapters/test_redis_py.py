@@ -25,6 +25,7 @@ from peerupgrade.adapters.redis.link import RedisLink
 from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.errors import ConfigError, ServerRefusesError
 from tests.support.authority import own_authority
+from tests.support.certificates import write_certificate
 from tests.support.server import HELLO, answering
 from tests.support.waiting import eventually
 
@@ -255,3 +256,22 @@ async def test_a_small_installation_is_told_what_it_lacks(monkeypatch, package):
         monkeypatch.setattr(redis, "__version__", "4.6.0")
     with pytest.raises(ConfigError, match=f'{package or "4.6.0"}.*pip install "redis>=5.2.1'):
         load_redis_py.__wrapped__()
+
+
+async def test_a_plain_authority_is_accepted_by_every_python(tmp_path, monkeypatch):
+    """The default of Python 3.13 refuses an authority without the extension for key usage."""
+    create = ssl.create_default_context
+
+    def as_in_python_3_13(**files):
+        context = create(**files)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", as_in_python_3_13)
+    write_certificate(tmp_path, "server", write_certificate(tmp_path, "ca", is_ca=True))
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "server.both")
+    async with answering(agree, ssl=tls) as port:
+        url = f"rediss://localhost:{port}?ssl_check_hostname=false&ssl_ca_certs={tmp_path}/ca.pem"
+        async with ours(url) as connection:
+            assert await connection.ask("PING")

@@ -140,6 +140,9 @@ def _tls_of(url: StoreUrl) -> ssl.SSLContext:
     try:
         bounded.check_sizes(url.ca_file, url.certificate_file, url.key_file)
         tls = ssl.create_default_context(cafile=url.ca_file or None, capath=url.ca_path or None)
+        # Python 3.13 also demands extensions that plain OpenSSL authorities lack, and the user of a
+        # hosted store cannot add them. Signatures, dates and names are checked all the same.
+        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         tls.check_hostname = url.checks_name
         if not url.checks_certificate:
             tls.verify_mode = ssl.CERT_NONE

@@ -257,8 +257,7 @@ _BY_CAUSE: Mapping[type[BaseException], _Meaning] = {
         "correct the port; one for TLS needs rediss://",
     ),
 }
-_STRICT_CODES = range(80, 100)  # of OpenSSL: what `VERIFY_X509_STRICT` misses in a certificate
-_MISMATCH_CODES = (62, 64)  # of a host name, and an IP address
+_MISMATCH_CODES = (62, 64)  # of OpenSSL, for a host name and an IP address
 _EXPIRED_CODE = 10
 _CLOSED = _Meaning(
     UnavailableError, "closed the connection", "check whether the server runs, then try again"
@@ -334,8 +333,6 @@ def _certificate(error: ssl.SSLCertVerificationError) -> _Meaning:
         )
     elif error.verify_code == _EXPIRED_CODE:
         hint = "renew it"
-    elif error.verify_code in _STRICT_CODES:
-        hint = "Python 3.13 and newer need this: make the certificates of your authority again"
     else:
         hint = "name the certificate of your own authority in SSL_CERT_FILE"
     what = "has a certificate that cannot be trusted"
