@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from peerupgrade.adapters.embedded.address import free_port
 from peerupgrade.agent.config.settings import AgentSettings
 from peerupgrade.agent.notifying.chat_text import literal
 from peerupgrade.agent.notifying.notification_senders import _fields, notifying
@@ -208,3 +209,21 @@ async def test_a_receiver_is_reached_through_a_proxy():
     async with TestServer(web.Application()) as refusing, serving(receive) as proxy:
         await send(notify_url=str(refusing.make_url("/")), notify_proxy=str(proxy.make_url("/")))
         assert targets == [str(refusing.make_url("/"))]
+
+
+@pytest.mark.asyncio
+async def test_a_failure_names_the_setting_for_a_proxy():
+    closed = f"http://127.0.0.1:{free_port()}/"
+    with pytest.raises(UnavailableError, match="if this machine needs a proxy, set notify_proxy"):
+        await send(notify_url=closed)
+    with pytest.raises(UnavailableError, match="does not answer through notify_proxy"):
+        await send(notify_url=closed, notify_proxy=closed)
+
+
+@pytest.mark.asyncio
+async def test_free_text_reaches_a_command_only_as_a_variable(tmp_path):
+    told = tmp_path / "told"
+    command = f"""sh -c 'printf "%s|" "$PEERUPGRADE_BY" "$PEERUPGRADE_TEXT" $# >{told}'"""
+    (receiver,) = notifying(AgentSettings(notify_command=command), "shop")
+    await receiver.callback(replace(HELD, by="-a\0", text="$(echo b); 'c"))
+    assert told.read_text() == "-a\\x00|shop: $(echo b); 'c|0|"

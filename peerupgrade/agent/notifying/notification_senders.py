@@ -82,13 +82,26 @@ async def _post(settings: AgentSettings, cluster: str, notification: Notificatio
             if not 200 <= answer.status < 300:
                 start = await bounded.beginning(answer.content.iter_any(), _ANSWER_BYTES_MAX)
                 said = masked(" ".join(start.decode(errors="replace").split()))
+                through = " through notify_proxy" if settings.notify_proxy else ""
                 raise ReceiverError(
-                    f"notify_url returned status {answer.status}",
+                    f"notify_url returned status {answer.status}{through}",
                     hint=said[:_ANSWER_CHARS_MAX],
                     pause_s=_pause_s(answer.headers.get("Retry-After", "")),
                 )
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise UnavailableError("notify_url does not answer", hint=str(error)) from error
+        raise _unreachable(settings, error) from error
+
+
+def _unreachable(settings: AgentSettings, error: Exception) -> UnavailableError:
+    """Explain a request that got no answer, including the part that a proxy may have in it."""
+    reason = str(error) or f"it took longer than {_TIMEOUT_S:g} s"
+    if settings.notify_proxy:
+        return UnavailableError("notify_url does not answer through notify_proxy", hint=reason)
+    return UnavailableError(
+        "notify_url does not answer",
+        hint=f"{reason}; if this machine needs a proxy, set notify_proxy, because variables such as"
+        " HTTPS_PROXY are ignored",
+    )
 
 
 def _pause_s(retry_after: str) -> float:
