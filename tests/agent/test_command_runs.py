@@ -259,11 +259,16 @@ async def test_a_daemon_prints_after_the_agent_is_gone(tmp_path, rest):
 
 @linux
 @pytest.mark.asyncio
-async def test_a_daemon_of_a_query_prints_later_and_nothing_outlasts_it(tmp_path):
-    before = set(psutil.Process().children())
+async def test_a_daemon_of_a_query_prints_later_and_nothing_outlasts_it(tmp_path, monkeypatch):
+    def started():
+        found = (one.info["environ"] or {} for one in psutil.process_iter(["environ"]))
+        return any(variables.get("STARTED_BY") == str(tmp_path) for variables in found)
+
+    monkeypatch.setenv("STARTED_BY", str(tmp_path))
     (tmp_path / "ask.sh").write_text(PRINTS_LATER.replace("PID", str(tmp_path / "pid")))
     await ask_program("x", f"sh {tmp_path}/ask.sh", timeout_s=60)
     await StepPrograms().run("x", "true", timeout_s=60, variables={})
+    assert started()
     (tmp_path / "pid.go").touch()
     await pid_in(tmp_path / "pid.printed")
-    await until(lambda: set(psutil.Process().children()) <= before)
+    await until(lambda: not started())

@@ -27,7 +27,7 @@ from peerupgrade.core.messages.requests import Request
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.member import Member, MembershipState, Slot, Tombstone
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.model.schemes import is_list, parse_version
 from peerupgrade.core.model.versions import Version, is_version_text
 from peerupgrade.errors import DataError, VersionError
 
@@ -305,7 +305,7 @@ def _read_version(text: Any, key: Any) -> Version:
 @lru_cache(maxsize=4)  # a list of versions can be long, and rarely changes
 def _read_scheme(text: Any) -> str:
     """Check a stored version scheme, because the lines of a list become versions."""
-    for line in str.splitlines(text):
+    for line in text.splitlines() if is_list(str.__str__(text)) else ():
         if not is_version_text(line):
             raise ValueError(f"{line!r:.200} is not a version")
     return str(text)

@@ -65,10 +65,8 @@ class CommandOutput:
         os.close(self.to)
         if self._has_writers():
             self.outlast_agent()
-            if self._drain is not None:
-                self._drain.take_over()
-        elif self._drain is not None:
-            self._drain.cancel()
+        if self._drain is not None:
+            self._drain.take_over()
         os.close(self._source)
 
     def _has_writers(self) -> bool:

@@ -164,6 +164,11 @@ def parse_scheme(text: str) -> Scheme:
     return Scheme(name, tuple(releases), are_changes=name == LIST and not releases)
 
 
+def is_list(scheme: str) -> bool:
+    """True if a stored scheme is a list of versions."""
+    return scheme.startswith(f"{LIST}\n")
+
+
 def are_compatible(scheme: str, other: str) -> bool:
     """True if two stored schemes have the same name, and any list continues the other one."""
     if scheme.startswith(other) or other.startswith(scheme):
@@ -187,13 +192,13 @@ def first_difference(scheme: str, other: str) -> tuple[int, str, str] | None:
 
 def disputed_version(scheme: str, other: str) -> Version | None:
     """Return the first version of the list `scheme` in whose place `other` has another name."""
-    difference = None if scheme == other else first_difference(scheme, other)
+    difference = first_difference(scheme, other) if scheme != other and is_list(scheme) else None
     return None if difference is None else Version(_number(difference[0]), difference[1])
 
 
 def last_listed(scheme: str) -> Version | None:
     """Return the newest version of a stored scheme; None unless the scheme is a list."""
-    if not scheme.startswith(f"{LIST}\n"):
+    if not is_list(scheme):
         return None
     parsed = parse_scheme(scheme)
     return parsed.parse(parsed.ends[1])
