@@ -496,7 +496,8 @@ NEVER_HAD = at(LEAVE, before=V("1.5"))
         ({"prepares": True, "health": SLOW}, "return running 2.0"),
         ({"prepares": True, "health": UNKNOWN}, "return running 2.0"),
         ({"prepares": True, "health": BROKEN}, "leave running 1.0"),
-        ({"prepares": True, "oldest": OLD}, "leave running 1.0"),
+        ({"prepares": True, "oldest": OLD}, "return running 2.0"),
+        ({"prepares": True, "oldest": OLD, "asks_version": True}, "leave running 1.0"),
         ({"prepares": False}, "leave running 1.0"),
     ],
 )
@@ -517,8 +518,10 @@ def test_a_prepare_step_of_an_earlier_rollout_does_not_count(id_, note):
 
 @pytest.mark.parametrize("only_checks", [False, True])
 def test_a_second_attempt_needs_a_prepare_step_that_fetches(only_checks):
-    work = saves(node(UPGRADED, GO_BACK, "2.0", prepares=True, prepare_only_checks=only_checks))
+    traits = {"prepare_only_checks": only_checks, "asks_version": not only_checks}
+    work = saves(node(UPGRADED, GO_BACK, "2.0", prepares=True, **traits))
     assert (work.note, work.skipped_prepare) == ("", not only_checks)
+    assert work.is_unprepared == (not only_checks)
 
 
 def test_a_task_has_nothing_to_prepare():
@@ -539,7 +542,9 @@ def test_after_a_failed_prepare_step_only_a_broken_node_goes_on(probes, state):
         (back(RESTART, FAILED), FAILED, LEAVE, PREPARES),
         (back(RESTART, FAILED), ENDED, RESTART, ""),
         (back(DRAIN, FAILED), FAILED, DRAIN, PREPARES),
-        (back(DRAIN, FAILED, skipped_prepare=True), None, DRAIN, ""),
+        (back(DRAIN, FAILED), ENDED, DRAIN, ""),
+        (back(DRAIN, FAILED), None, DRAIN, PREPARES),  # the agent has restarted since
+        (back(DRAIN, FAILED, skipped_prepare=True), None, DRAIN, PREPARES),  # it works again
         (back(UNDRAIN, FAILED), FAILED, UNDRAIN, ""),
     ],
 )
@@ -581,7 +586,11 @@ def test_a_second_turn_prepares_the_release_that_has_not_come_up(last, version, 
         ({"downgrade": True}, V("1.9"), BROKEN, True),
         ({"downgrade": True}, OLD, HEALTHY, True),
         ({}, OLD, BROKEN, True),
-        (IN_ROLLBACK, OLD, HEALTHY, False),
+        (IN_ROLLBACK, OLD, HEALTHY, True),
+        (IN_ROLLBACK, OLD, SLOW, True),
+        (IN_ROLLBACK, OLD, BROKEN, False),
+        ({**IN_ROLLBACK, "prepare_waived": ("a",)}, OLD, HEALTHY, False),
+        ({"downgrade": True, "prepare_waived": ("a",)}, V("1.9"), HEALTHY, False),
         (IN_ROLLBACK, V("0.9"), HEALTHY, True),
     ],
 )
@@ -592,6 +601,64 @@ def test_an_order_to_prepare_is_answered_at_once_only_for_a_release_to_go_back_t
     made = node(UPGRADED, None, "2.0", within=within, prepares=True, health=probes)
     made.preparation.reconcile()
     assert (made.preparation.running is not None) == runs
+
+
+@pytest.mark.parametrize(
+    ("version", "only_checks", "runs"),
+    [(OLD, False, False), (V("0.9"), False, True), (OLD, True, True)],
+)
+def test_a_version_probe_spares_a_downgrade_only_the_download_of_the_previous_release(
+    version, only_checks, runs
+):
+    within = {"downgrade": True, "preparing": (turn(id="3.20", version=version),)}
+    traits = {"prepares": True, "asks_version": True, "prepare_only_checks": only_checks}
+    made = node(UPGRADED, None, "2.0", within=within, oldest=V("0.5"), **traits)
+    made.preparation.reconcile()
+    assert (made.preparation.running is not None) == runs
+
+
+@pytest.mark.parametrize(
+    ("work", "takes_over", "note"),
+    [
+        (partial(INSTALL, FAILED), False, ""),
+        (partial(RESTART), True, ""),
+        (partial(RESTART, FAILED), False, ""),
+        (at(RETURN, FAILED), False, ""),
+        (partial(VERIFY, FAILED), False, PREPARES),
+    ],
+)
+def test_a_node_turns_around_unprepared_only_if_the_new_release_has_not_come_up(
+    work, takes_over, note
+):
+    traits = {"prepares": True, "takes_over": takes_over}
+    turned = saves(node(work, ROLLED_BACK, "2.0", within=IN_ROLLBACK, **traits))
+    assert (turned.version, turned.note, turned.is_unprepared) == (OLD, note, not note)
+
+
+@pytest.mark.parametrize("work", [partial(RESTART), at(RETURN), at(UNDRAIN)])
+@pytest.mark.parametrize("outcome", [StepOutcome.DONE, StepOutcome.FAILED])
+def test_a_node_whose_new_release_works_prepares_before_it_turns_around(work, outcome):
+    made = node(work, ROLLED_BACK, "2.0", within=IN_ROLLBACK, prepares=True)
+    (run,) = made.reconcile(NOW_S)
+    assert (run.order.progress.step, run.order.progress.version) == (PREPARE, OLD)
+    assert made.reconcile(NOW_S) == []
+    made.preparation.ended(NOW_S, run.order, outcome, "")
+    made.reconcile(NOW_S)
+    after = made.membership.disk.newest.turn_progress
+    assert after.version == (OLD if outcome is StepOutcome.DONE else NEW)
+    assert not after.is_unprepared
+
+
+def test_a_program_that_only_its_turn_has_stopped_is_started_after_a_failed_prepare_step():
+    traits = {"prepares": True, "health": BROKEN}
+    made = node(partial(RESTART), ROLLED_BACK, "2.0", within=IN_ROLLBACK, **traits)
+    prepared(made, FAILED, "3.10").reconcile(NOW_S)
+    assert made.running.progress.version == NEW
+
+
+def test_a_failed_prepare_step_of_this_rollout_does_not_let_a_working_node_go():
+    made = prepared(node(UPGRADED, GO_BACK, "2.0", prepares=True), FAILED)
+    assert saves(made).note == PREPARES
 
 
 def test_a_node_has_had_a_release_from_before_its_last_upgrade():

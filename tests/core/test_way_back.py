@@ -53,6 +53,12 @@ def test_a_rollback_orders_its_own_release_to_be_prepared(state):
         (newer("a", LOST, turn_progress=UPGRADED), True),
         (newer("a", LOST, health=BROKEN), True),
         (member("a", installed="2.0"), True),
+        (newer("a", turn_progress=UPGRADED, reports_probes=True), False),
+        (newer("a", LOST, turn_progress=UPGRADED, reports_probes=True), False),
+        (newer("a", turn_progress=UPGRADED, reports_probes=True, health=BROKEN), True),
+        (newer("a", turn_progress=UPGRADED, reports_probes=True, asks_version=True), True),
+        (newer("a", turn_progress=UPGRADED, reports_probes=True, prepare_only_checks=True), True),
+        (newer("a", reports_probes=True, asks_version=True), False),
     ],
 )
 def test_a_working_member_goes_back_only_with_a_sign_of_the_release(host, goes_back):
@@ -71,6 +77,17 @@ def test_a_member_without_the_release_pauses_the_rollback_only_after_the_others(
     assert rollout_decision(broken, NOW_MS, ()).record.rollout.pause is None
 
 
+@pytest.mark.parametrize(
+    ("is_node_new", "is_master_new"), [(True, False), (False, True), (False, False)]
+)
+def test_the_waiver_is_offered_only_if_the_node_or_the_master_knows_it(is_node_new, is_master_new):
+    host = newer("a", LOST, turn_progress=UPGRADED, reports_probes=is_node_new)
+    shown = rolling_back(host, member("b", reports_probes=is_master_new))
+    shown = shown.updated(record=replace(shown.record, master="b"))
+    remedies = " ".join(one.remedy for one in find_blockers(shown, NOW_MS))
+    assert ("retry a --unprepared" in remedies) == (is_node_new or is_master_new)
+
+
 # --- the node -------------------------------------------------------------------------------------
 
 
@@ -79,12 +96,13 @@ def preparing(made, installed=NEW):
     return made
 
 
-def going_back(oldest):
+def going_back(oldest, **traits):
     """A serving node in its turn, which a master has given without an order to prepare."""
     turns = (Turn("3.20", "a", OLD, 2000, restores=True),)
     given = record(rollout=rollout(turns=turns, rollback=True))
     memory = PersistedState("t", record=given, oldest_release=oldest)
     made = preparing(walker(memory, acknowledged=given))
+    made.membership.config = replace(made.membership.config, **traits)
     settle(made)
     return made
 
@@ -109,15 +127,16 @@ def end_preparation(made, outcome, note="", now=0.0):
 @pytest.mark.parametrize(
     ("outcome", "steps"), [(StepOutcome.DONE, [TurnStep.DRAIN]), (StepOutcome.FAILED, [])]
 )
-def test_a_node_prepares_before_it_is_drained_under_an_older_master(outcome, steps):
-    made = going_back(NEW)
+@pytest.mark.parametrize("oldest", [OLD, NEW])
+def test_a_node_prepares_before_it_is_drained_under_an_older_master(outcome, steps, oldest):
+    made = going_back(oldest)
     assert made.running is None
     assert made.membership.disk.saved.turn_progress.note == "it waits for the prepare step"
     assert end_preparation(made, outcome) == steps
 
 
-def test_a_node_that_has_had_the_release_does_not_prepare_it():
-    made = going_back(OLD)
+def test_a_node_with_a_version_probe_does_not_prepare_a_release_that_it_has_had():
+    made = going_back(OLD, asks_version=True)
     assert (made.preparation.running, made.running.progress.step) == (None, TurnStep.DRAIN)
 
 

@@ -64,7 +64,12 @@ from peerupgrade.core.rollout.members import (
     upgraded_names,
 )
 from peerupgrade.core.rollout.order import next_candidate, should_hand_over
-from peerupgrade.core.rollout.preparation import failed_preparations, unprepared_names
+from peerupgrade.core.rollout.preparation import (
+    failed_preparations,
+    has_had,
+    unprepared_names,
+    waits_for_release,
+)
 from peerupgrade.core.rollout.stages import stage_ends_at_ms
 from peerupgrade.core.rollout.timing import may_begin_at_ms, running_bake, soaks_until_ms
 from peerupgrade.core.rollout.turns import (
@@ -137,6 +142,7 @@ def _turns(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Iterat
         else:
             stopped = is_stopped(progress, turn)
             step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
+            step = _with_waiver(step, rollout, member)
             # A member that is not alive has a reason of its own.
             is_explained = drain_waits(progress) or not liveness.is_alive(turn.node)
             yield step if is_explained else _with_silence(step, turn.node, now_ms)
@@ -183,13 +189,21 @@ def _with_silence(step: Blocker, name: str, now_ms: int) -> Blocker:
     return reasons.silent(step, name) if is_silent else step
 
 
+def _with_waiver(step: Blocker, rollout: Rollout, member: Member) -> Blocker:
+    """Offer to go back without the prepare step if that has failed for a release from before."""
+    last = member.preparation
+    is_possible = last and has_had(member, last.version) and waits_for_release(rollout, member)
+    return reasons.or_unprepared(step) if is_possible else step
+
+
 def _preparing(snapshot: RolloutSnapshot, rollout: Rollout, now_ms: int) -> Iterator[Blocker]:
     failed = failed_preparations(snapshot, rollout)
     for turn in failed:
         member = snapshot.members[turn.node]
         progress = turn_progress(member, turn)
         assert progress is not None
-        yield reasons.turn_step(turn, member, progress, stopped=True, responds=True)
+        step = reasons.turn_step(turn, member, progress, stopped=True, responds=True)
+        yield _with_waiver(step, rollout, member)
     oldest_first = sorted(rollout.preparing, key=lambda turn: turn.at_ms)
     names = [turn.node for turn in oldest_first if turn not in failed]
     if names:

@@ -36,8 +36,6 @@ class NodeConfig(_OwnProfile, frozen=True):
     steps: Mapping[str, frozenset[Version]] = msgspec.field(default_factory=dict)
     installs: bool = False  # whether the agent installs new versions itself in a rollout
     restarts: bool = False  # whether it restarts the program itself
-    # Whether the prepare step fetches nothing, like that of an agent without `prepare_command`.
-    prepare_only_checks: bool = False
     takes_over: bool = False  # whether a new release starts beside the one that serves
     # Whether a switch changes something that outlives the node, such as a database (R44).
     has_lasting_switches: bool = False

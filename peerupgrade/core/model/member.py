@@ -196,6 +196,8 @@ class Profile(Struct, frozen=True, kw_only=True):
     asks_version: Annotated[bool, levels.ANY] = False  # whether it has a version probe
     # Whether it is an agent that has an install step, but no step that restarts the program.
     lacks_restart: Annotated[bool, levels.ANY] = False
+    # Whether its prepare step fetches nothing, like that of an agent without `prepare_command`.
+    prepare_only_checks: Annotated[bool, levels.ANY] = False
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

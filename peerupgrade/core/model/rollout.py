@@ -75,8 +75,8 @@ class TurnProgress(Struct, frozen=True):
         stops_first: Whether the running program is stopped before its successor starts, even on a
             node that lets releases take over. A broken program may hold what its successor needs.
         verify_failure: Why the verify step has failed, until it has succeeded for some release.
-        has_had: Whether the node of a prepare step has run `version` before, so that it does not
-            need that step to go back (R76).
+        has_had: Whether the node of a prepare step has run `version` before (R76). It is set only
+            if that step was skipped for this reason, or has failed.
         replaces_half: Whether the node is replacing a partial install, so that `before` must not
             serve (R66).
         skipped_prepare: Whether the node installs a release that it has had without preparing it,
@@ -267,6 +267,8 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
             release (R69), for the same reasons as in `excused`. It is None at the same times.
         others_coped: Whether the other members stayed healthy in every turn whose program was seen
             to be down (R77). It is None until such a turn has been completed.
+        prepare_waived: The members that an operator has told to go back without their prepare step,
+            which has failed (R76). If a master of an older release drops it, they prepare again.
     """
 
     id: str
@@ -300,6 +302,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     failing_before: Annotated[tuple[str, ...] | None, levels.ANY] = None
     others_coped: Annotated[bool | None, levels.ANY] = None
     converts_back: Annotated[bool, levels.ANY] = False
+    prepare_waived: Annotated[tuple[str, ...], levels.ANY] = ()
 
     @cached_property
     def kind(self) -> RolloutKind:

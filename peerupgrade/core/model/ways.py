@@ -80,6 +80,7 @@ class If(StrEnum):
     DISPENSABLE = "if its work is done, or can be left to a newer release"
     MIGRATED = "if the data already has its changes"
     NOT_MIGRATED = "if the data lacks its changes"
+    ON_DISK = "if {their} install step would still find the older release"
     FINISHED = "once the owner of the slot has finished"
 
 

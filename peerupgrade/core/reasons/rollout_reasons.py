@@ -288,6 +288,13 @@ def turn_step(
     return blocker
 
 
+def or_unprepared(failed: Blocker) -> Blocker:
+    """Add the remedy for a node that has had the older release, and has failed to prepare it."""
+    way = run(Act.RETRY, "--unprepared", node=failed.subject).only(If.ON_DISK)
+    way = way.to("install what is on the disk, as not checked")
+    return replace(failed, ways=(failed.ways[0], way, *failed.ways[1:]))
+
+
 def _not_healthy_yet(member: Member, health: Health, progress: TurnProgress) -> Blocker:
     """Return the blocker for an upgraded node whose program is slow to start, or broken."""
     name, code, first = member.id, step_runs.code, wait("no action needed if it starts slowly")

@@ -102,7 +102,11 @@ from peerupgrade.core.rollout.members import (
     takes_part,
     version_before,
 )
-from peerupgrade.core.rollout.preparation import failed_preparations, retry_preparations
+from peerupgrade.core.rollout.preparation import (
+    failed_preparations,
+    retry_preparations,
+    waits_for_release,
+)
 from peerupgrade.core.rollout.rollback import (
     end_rollback_early,
     reopened_rollback,
@@ -173,11 +177,15 @@ class ResumeRollout(Struct, frozen=True):
 
 
 class RetryNode(Struct, frozen=True):
-    """The command to repeat the failed step, such as install, of one node in a rollout."""
+    """The command to repeat the failed step, such as install, of one node in a rollout.
+
+    With `unprepared`, a node whose prepare step has failed goes back without that step.
+    """
 
     node: str
     by: str
     reason: str = ""
+    unprepared: bool = False
 
 
 class SkipNode(Struct, frozen=True):
@@ -473,7 +481,8 @@ def _change(
         case ResumeRollout():
             return _resume(snapshot, rollout), HistoryKind.ROLLOUT_RESUMED
         case RetryNode():
-            return _retry(snapshot, rollout, command.node), f"{HistoryKind.RETRY_OF} {command.node}"
+            again = _retry(snapshot, _with_waiver(snapshot, rollout, command), command.node)
+            return again, f"{HistoryKind.RETRY_OF} {command.node}"
         case SkipNode():
             return _skip(snapshot, rollout, command), f"{HistoryKind.SKIPPED} {command.node}"
         case AbortRollout():
@@ -606,6 +615,33 @@ def _resume(snapshot: RolloutSnapshot, rollout: Rollout) -> Rollout:
         return resumed
     # The bake time starts again, and so does the probation.
     return replace(resumed, turn_ended_at_ms=snapshot.now_ms, on_probation=False)
+
+
+def _with_waiver(snapshot: RolloutSnapshot, rollout: Rollout, command: RetryNode) -> Rollout:
+    """Return the rollout with a note of whether the retried node may skip its prepare step."""
+    node = command.node
+    others = tuple(name for name in rollout.prepare_waived if name != node)
+    if not command.unprepared:
+        return replace(rollout, prepare_waived=others)
+    check_member(snapshot, rollout, node)
+    member = snapshot.members.get(node)
+    if member is None or not waits_for_release(rollout, member):  # mutant: R76 only back
+        raise Refusal(
+            f"--unprepared needs a failed prepare step in a rollback, and {node} has none",
+            Rule.NOTHING_TO_RETRY,
+            run(Act.RETRY, node=node).to("repeat its failed step"),
+            _SEE_NODES,
+        )
+    # An older node knows nothing of the note. It goes on only if a newer master gives it its turn.
+    master = snapshot.members.get(snapshot.record.master)
+    gets_turn = master is not None and master.reports_probes and rollout.turn_of(node) is None
+    if not (member.reports_probes or gets_turn):
+        raise Refusal(
+            f"the release of peerupgrade on {node} is too old for --unprepared",
+            Rule.NOTHING_TO_RETRY,
+            fix("make the release available to {nodes}", node).before(run(Act.RETRY, node=node)),
+        )
+    return replace(rollout, prepare_waived=(*others, node))
 
 
 def _retry(snapshot: Snapshot, rollout: Rollout, node: str) -> Rollout:

@@ -465,7 +465,8 @@ def _is_restored_unprepared(record: RolloutRecord, member: Member) -> bool:
     if progress is None or not (progress.is_restoring and is_work_of(record.rollout, progress)):
         return False
     # Older releases of peerupgrade report only `skipped_prepare`, and only until the turn ends.
-    has_skipped = progress.is_unprepared or progress.skipped_prepare
+    is_waived = not member.reports_probes and member.id in record.rollout.prepare_waived
+    has_skipped = progress.is_unprepared or progress.skipped_prepare or is_waived
     return has_skipped and progress.is_installed(member.installed)
 
 

@@ -162,6 +162,7 @@ class NodeUpgrade:
             self._is_cut_off(now),
         )
         row = transition(event, facts)
+        self.preparation.asked = None  # it lasts only while its row applies
         if row is None:
             return []
         if isinstance(row.then, Action):
@@ -212,10 +213,12 @@ class NodeUpgrade:
             case Action.READ_CLUSTER:
                 self.membership.wants_snapshot = facts.fresh_snapshot is None
                 return Follower(self.membership).request_next(facts.now)
-            case Action.AWAIT_HEALTH:
-                return self._wait_until(facts.now + (self.prober.wait_s or 0.0))
-            case Action.BACK_OFF:
-                return self._wait_until(facts.now + _RETRY.pause_s(facts.progress.attempt))
+            case Action.PREPARE_ROLLBACK:
+                return self.preparation.ask(facts.progress.turn, facts.good_release)
+            case Action.AWAIT_HEALTH | Action.BACK_OFF:
+                pause_s = _RETRY.pause_s(facts.progress.attempt)
+                wait_s = pause_s if action is Action.BACK_OFF else self.prober.wait_s
+                return self._wait_until(facts.now + (wait_s or 0.0))
 
     def _wait_until(self, at_s: float) -> list[Effect]:
         """Set the timer for the current step, unless it is set already."""

@@ -82,7 +82,7 @@ def command_of(way: Way, scheme: str, by: str) -> commands.OperatorCommand | Non
             return commands.ChangeRollout({"budget": int(way.arguments[1])}, by)
         return commands.ChangeRollout(dict(map(_CHANGES.__getitem__, way.arguments[::2])), by)
     known: dict[str, commands.OperatorCommand] = {
-        Act.RETRY: commands.RetryNode(node, by),
+        Act.RETRY: commands.RetryNode(node, by, unprepared="--unprepared" in way.arguments),
         Act.SKIP: commands.SkipNode(node, by, now=now),
         Act.RESUME: commands.ResumeRollout(by),
         Act.PAUSE: commands.PauseRollout(by, "errors"),

@@ -11,8 +11,8 @@ The rollout does not wait for members without a prepare step. It waits for membe
 only before a downgrade lowers the acting version, or if it does nothing but prepare.
 
 A rollback should end an incident as fast as possible, so no member waits for another to prepare.
-The master holds back only a member that has never had the good release, until it has prepared that
-release (R76). The others do not prepare at all; see `node_preparation`.
+The master holds back each member until it has prepared the good release, unless the member may
+skip that step (R76). The node has the last word on that; see `node_preparation`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from peerupgrade.core.liveness.verdicts import Liveness, Verdict
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.record import ClusterRecord, RolloutRecord
-from peerupgrade.core.model.rollout import Rollout, Turn, TurnState
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
 from peerupgrade.core.model.service import is_unconfirmed, serves_nobody
 from peerupgrade.core.model.snapshot import (
@@ -37,6 +37,7 @@ from peerupgrade.core.model.snapshot import (
 )
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.members import (
+    goes_back,
     is_rolling_back,
     parse_id,
     pending_members,
@@ -70,6 +71,8 @@ def unprepared_names(snapshot: RolloutSnapshot) -> frozenset[str]:
 
 def _must_prepare(record: RolloutRecord, member: Member) -> bool:
     rollout = record.rollout
+    if member.id in rollout.prepare_waived and rollout.takes_all_back:
+        return False
     if rollout.phase is RolloutPhase.ROLLING_BACK:
         good, last = target_version(record, rollout, member), member.preparation
         has_failed = last and last.state is TurnState.FAILED and last.version == good
@@ -82,19 +85,39 @@ def _must_prepare(record: RolloutRecord, member: Member) -> bool:
 
 
 def may_lack_release(record: RolloutRecord, member: Member) -> bool:
-    """True if a member's rollback must wait, as nothing shows that it has the release (R76)."""
-    rollout, work, last = record.rollout, member.turn_progress, member.preparation
-    if rollout.phase is not RolloutPhase.ROLLING_BACK:
+    """True if a member's rollback must wait until the member has prepared the release (R76)."""
+    rollout, last = record.rollout, member.preparation
+    if rollout.phase is not RolloutPhase.ROLLING_BACK or member.id in rollout.prepare_waived:
         return False
     good = target_version(record, rollout, member)
-    tried = last if last is not None and last.version == good else None
-    # A member that has run the release most likely still has it. Its rollback must not depend on
-    # the source of releases, which may be gone.
-    # mutant: R76 had
-    has_had = (work and work.before == good) or (tried and tried.has_had)
+    # Older releases of peerupgrade decide in their turn whether they prepare.
+    decides_later = not member.reports_probes or member.prepare_only_checks
+    # mutant: R76 working
+    needs_no_step = serves_nobody(member) or member.asks_version or decides_later
+    may_skip = needs_no_step and has_had(member, good)  # mutant: R76 had
     # Only a broken program has nothing to lose if its prepare step has failed.
-    is_worth_trying = tried is not None and serves_nobody(member)
-    return not (has_had or is_worth_trying or has_prepared(rollout, member, good))
+    is_worth_trying = last is not None and last.version == good and serves_nobody(member)
+    return not (may_skip or is_worth_trying or has_prepared(rollout, member, good))
+
+
+def has_had(member: Member, version: Version) -> bool:
+    """True if a member's reports show that it has run a release before."""
+    work, last = member.turn_progress, member.preparation
+    is_previous = work is not None and work.before == version
+    return is_previous or (last is not None and last.version == version and last.has_had)
+
+
+def waits_for_release(rollout: Rollout, member: Member) -> bool:
+    """True if a member does not go back, because its prepare step has failed."""
+    last, turn = member.preparation, rollout.turn_of(member.id)
+    if last is None or last.state is not TurnState.FAILED or not goes_back(rollout, member):
+        return False
+    order = turn or rollout.preparation_of(member.id)
+    if order is None or order.id != last.turn:
+        return False
+    progress = turn_progress(member, order)
+    is_untouched = progress is not None and progress.step in (TurnStep.PREPARE, TurnStep.DRAIN)
+    return is_untouched and is_stopped(progress, order)
 
 
 def is_rollback_stuck(snapshot: RolloutSnapshot, failed: Collection[Turn]) -> bool:

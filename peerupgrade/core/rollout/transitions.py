@@ -186,6 +186,11 @@ def _prepare(
         step = handle_failed_step(snapshot, turn, now_ms, liveness) if turn in preparing else None
         if step is not None:
             return step
+    is_paused = any(lift_pause_of(rollout, turn.node) != rollout for turn in failed)
+    # Another member may be able to go back now, for example because its program has broken since.
+    if is_paused and not may_pause:  # mutant: R76 unstuck
+        why = "the rollback goes on with the nodes that can go back"
+        return changed(DecisionKind.ROLLOUT_ADJUSTED, record, replace(rollout, pause=None), why)
     if preparing == rollout.preparing:
         return None
     for turn in () if rollout.phase.goes_forward else set(failed).difference(preparing):

@@ -23,6 +23,7 @@ from peerupgrade.core.rollout.node_preparation import NodePreparation
 from peerupgrade.core.rollout.turns import RELEASE_STEPS, drain_waits
 
 _BEFORE_TAKEOVER = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART)
+_BEFORE_RESTART = (TurnStep.DRAIN, TurnStep.LEAVE, TurnStep.INSTALL)
 _FRESH_S = 4.0  # less than the time between check-ins, so that each one reads the cluster again
 
 
@@ -187,14 +188,39 @@ class Facts:
             return False
         if self.running is not None or self._is_heading_back:
             return False
+        good = self.good_release
+        if self.prepares_first:
+            # If the step has failed, the node serves with the new release, and gets another turn.
+            return self._preparation_in_turn is None  # mutant: R76 keeps
         # A failed installation can leave any version behind, or an unreadable one. So the node
         # installs again even if it reports the good release.
         if progress.partly_installed:  # mutant: R40 begun
             return True
-        good = self.good_release
         # A node that may lack the good release keeps its working one for now. It gets another turn
         # once it has prepared the good release.
         return not (self.installed.is_same_build(good) or self.may_lack(good))  # mutant: R76 turn
+
+    @property
+    def prepares_first(self) -> bool:
+        """True if the node could serve with its new release, and must prepare before it goes back.
+
+        It stays at its step meanwhile. So it gets no work with a rejected release, and can still
+        return to service if the prepare step fails.
+        """
+        progress, good = self.progress, self.good_release
+        is_whole = self.has_release and progress.step not in _BEFORE_RESTART
+        if not is_whole or self.has_release_failed or self.preparation.has_prepared(good):
+            return False
+        # Before its restart, a program may fail its probes only because the turn has stopped it.
+        # Starting it is safer than installing what a failed prepare step has left.
+        has_failed = self._preparation_in_turn is not None
+        return self.may_lack(good) or (has_failed and progress.step is TurnStep.RESTART)
+
+    @property
+    def _preparation_in_turn(self) -> TurnProgress | None:
+        """The result of preparing the good release in this turn; None until that has ended."""
+        result = self.preparation.result(self.good_release)
+        return result if result is not None and result.turn == self.progress.turn else None
 
     @property
     def _is_heading_back(self) -> bool:
@@ -208,9 +234,8 @@ class Facts:
     def may_lack(self, version: Version) -> bool:
         """True if the program works, and only a prepare step can show that the release is there."""
         preparation = self.preparation
-        return self.membership.config.prepares and not (
-            preparation.has_had(version) or preparation.is_down
-        )
+        may_go = preparation.is_down or preparation.may_skip(version)
+        return self.membership.config.prepares and not (may_go or preparation.has_prepared(version))
 
     @property
     def has_untried_release(self) -> bool:

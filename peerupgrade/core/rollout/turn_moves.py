@@ -15,7 +15,6 @@ from peerupgrade.core.model.rollout import (
     TurnStep,
 )
 from peerupgrade.core.model.versions import Version
-from peerupgrade.core.rollout.members import parse_id
 from peerupgrade.core.rollout.turn_facts import Facts
 from peerupgrade.core.rollout.turns import short_note
 
@@ -165,13 +164,13 @@ def retry(facts: Facts) -> TurnProgress:
     assert facts.turn is not None
     progress = replace(facts.progress, attempt=facts.turn.attempt, note="")
     step, result = progress.step, facts.preparation.result(progress.version)
+    if step is TurnStep.DRAIN and progress.is_restoring:
+        # Nothing has changed yet, so the node decides anew whether it has to prepare.
+        return _with_release(facts, _at(facts, progress, step))
     is_unprepared = progress.skipped_prepare or (result and result.state is TurnState.FAILED)
     if is_unprepared and step is not TurnStep.UNDRAIN:
         step = step if step is TurnStep.DRAIN else _first_step_again(facts)
-        # A failed drain step says nothing about the release, so it is no reason to prepare it.
-        is_untried = step is TurnStep.DRAIN and progress.skipped_prepare
-        again = _at(facts, progress, step)
-        return again if is_untried else _preparing(facts, again)
+        return _preparing(facts, _at(facts, progress, step))
     if step is TurnStep.VERIFY and not facts.has_release:
         step = TurnStep.INSTALL
     elif step is TurnStep.RETURN and facts.is_too_old:
@@ -377,22 +376,22 @@ def _first_step_again(facts: Facts) -> TurnStep:
 
 def _with_release(facts: Facts, progress: TurnProgress) -> TurnProgress:
     """Return the progress of a node that is about to install, with a prepare step if needed."""
-    preparation, rollout = facts.preparation, facts.rollout
+    preparation, config, version = facts.preparation, facts.membership.config, progress.version
     progress = replace(progress, **_PREPARED)
-    if not facts.membership.config.prepares or progress.kind.keeps_version:
+    if not config.prepares or progress.kind.keeps_version or preparation.has_prepared(version):
         return progress
-    result = preparation.result(progress.version)
-    if result is not None and rollout is not None and parse_id(result.turn) > parse_id(rollout.id):
-        return progress  # the node has prepared in this rollout, and the master has seen the result
-    if preparation.has_had(progress.version):
-        # The release is most likely still on the disk, and a prepare step could delete that copy.
-        # If it is gone after all, only a step that fetches it justifies a second installation.
-        may_fetch = not facts.membership.config.prepare_only_checks
+    # In an upgrade, the master has ordered the prepare step already. The exception is a release
+    # that comes back to end an outage (R82).
+    goes_back = progress.is_restoring
+    if preparation.may_skip(version) if goes_back else preparation.has_had(version):
+        # If the files are gone after all, only a step that fetches them justifies a second attempt.
+        may_fetch = not config.prepare_only_checks
         # mutant: R76 skip
         return replace(progress, skipped_prepare=may_fetch, is_unprepared=may_fetch)
-    # In an upgrade, the master has ordered the prepare step already. In a rollback, the node must
-    # prepare now, before it leaves service for a release that it may not get.
-    return _preparing(facts, progress) if progress.is_restoring else progress  # mutant: R76 wait
+    if preparation.is_down and preparation.result_in_rollout(version):
+        return _unprepared(facts, progress)  # its step has just failed, and it has nothing to lose
+    # The node must prepare now, before it leaves service for a release that it may not get.
+    return _preparing(facts, progress) if goes_back else progress  # mutant: R76 wait
 
 
 def _preparing(facts: Facts, progress: TurnProgress) -> TurnProgress:
@@ -404,4 +403,10 @@ def _preparing(facts: Facts, progress: TurnProgress) -> TurnProgress:
 
 def end_preparing(facts: Facts) -> TurnProgress:
     """Go on after the prepare step."""
-    return replace(facts.progress, note="")
+    progress = replace(facts.progress, note="")
+    return _unprepared(facts, progress) if facts.has_failed_to_prepare else progress
+
+
+def _unprepared(facts: Facts, progress: TurnProgress) -> TurnProgress:
+    """Return the progress of a node that installs although its prepare step has failed."""
+    return replace(progress, is_unprepared=not facts.membership.config.prepare_only_checks)

@@ -49,6 +49,7 @@ class Action(Enum):
     AWAIT_HEALTH = auto()
     BACK_OFF = auto()
     READ_CLUSTER = auto()
+    PREPARE_ROLLBACK = auto()
 
 
 class Row(NamedTuple):
@@ -102,6 +103,8 @@ TRANSITIONS: Mapping[StepOutcome | None, Sequence[Row]] = {
         # --- changing course ---
         Row(_IN_TURN, lambda f: f.must_roll_back and f.is_from_gossip, Action.WAIT,
             "A node goes down only for an order that it has read from the store itself (R57)."),
+        Row(_IN_TURN, lambda f: f.must_roll_back and f.prepares_first, Action.PREPARE_ROLLBACK,
+            "Nothing would notice if the install step took the new code once more (R76)."),
         Row(_IN_TURN, lambda f: f.must_roll_back, moves.roll_back,
             "A rollback must leave every node with the last good release (R40)."),
         Row(_IN_TURN, lambda f: f.is_abandoned and f.has_untried_release, moves.undo,

@@ -33,6 +33,7 @@ from peerupgrade.lab.sim.peers.story import PeerStory
 from peerupgrade.lab.sim.previous_release_check import PreviousReleaseCheck
 from peerupgrade.lab.sim.releases.awkward import Awkward
 from peerupgrade.lab.sim.releases.by_hand import ByHand
+from peerupgrade.lab.sim.releases.hearsay import Hearsay
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
 from peerupgrade.lab.sim.releases.unattended import Unattended
@@ -123,6 +124,7 @@ _WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
     "formats": draw_story,
     "programs": several_programs.draw_story,
     "clock": ClockSteps,
+    "hearsay": Hearsay,
 }
 
 

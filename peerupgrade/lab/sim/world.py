@@ -377,6 +377,10 @@ class World(Kernel):
         """True if what is wrong on these machines, if anything, is not the fault of a release."""
         return not any(self.is_bad(machine.version) for machine in machines)
 
+    def has_on_disk(self, machine: Machine, release: int) -> bool:
+        """True if a machine's install step would find this release without a prepare step."""
+        return True
+
     def repair(self, machines: Sequence[Machine]) -> None:
         """Remove the faults that the machines have of their own."""
         for machine in machines:

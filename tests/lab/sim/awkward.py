@@ -30,7 +30,9 @@ class Story(Script):
         steps: Each step that has begun, as its time, its host, its name and its release.
     """
 
-    def __init__(self, *habits, nodes=2, runs=True, exits=False, step_s=20.0, **config):
+    def __init__(
+        self, *habits, nodes=2, runs=True, exits=False, step_s=20.0, probed=False, **config
+    ):
         names = frozenset([LATE, *(f"n{index}" for index in range(nodes))])
         config = WorldConfig(
             nodes=nodes,
@@ -44,6 +46,7 @@ class Story(Script):
         )
         rng, self.steps = Random(1), []
         world = RecordingHosts(config, rng, self._observe, habits=frozenset(habits), exits=exits)
+        world.probed = names if probed else frozenset()
         world.programs = AwkwardPrograms(world, rng, {}, names, 3.0)
         super().__init__(world)
         self._form()

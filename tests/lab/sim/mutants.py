@@ -190,12 +190,24 @@ MUTANTS = [
     Mutant("R76", "a rollback takes down a host that cannot get its release", "True"),
     Mutant("R76 own", "a node goes back in its turn without preparing", "True"),
     Mutant("R76 wait", "a node leaves service before it has prepared", "progress"),
-    Mutant("R76 had", "a rollback needs its source although hosts have the release", "False"),
+    Mutant("R76 had", "a broken host waits for its source although it has the release", "False"),
     Mutant("R76 again", "a download that was stopped too early is not repeated", "False"),
-    Mutant("R76 first", "a rollback prepares a release that the node has had", "False"),
+    Mutant("R76 first", "a rollback prepares although it may skip that step", "False"),
     Mutant(
         "R76 skip", "so does a node that turns around in its turn", "_preparing(facts, progress)"
     ),
+    Mutant("R76 seen", "a working host installs the code that it has staged last", "True"),
+    Mutant("R76 safe", "a host skips the step for a release that it never had", part="has_had"),
+    Mutant("R76 running", "a host prepares away the release that still runs", "False"),
+    Mutant("R76 typed", "a version probe lets a mistyped version through", "is_check"),
+    Mutant(
+        "R76 failed", "a failed prepare step counts as a prepared release", "result is not None"
+    ),
+    Mutant("R76 working", "a working host gets its turn before it has prepared", "True"),
+    Mutant("R76 keeps", "a host stays drained because its prepare step has failed", "True"),
+    Mutant("R76 waived", "a node ignores --unprepared", "False"),
+    Mutant("R76 only back", "--unprepared is accepted in an upgrade", "False"),
+    Mutant("R76 unstuck", "a host that breaks stays down while another cannot prepare", "False"),
     Mutant("R76 retry", "a release whose files are gone is never prepared", "False"),
     Mutant("R76 second", "nor is it on a node that has made way for the next", "False"),
     Mutant("R76 recover", "a node prepares its only copy away before it can recover", "False"),

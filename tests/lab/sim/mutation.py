@@ -32,7 +32,7 @@ _SCENARIOS = (
     *("raise_ahead", "outages"),
     *("scenarios", "rollouts", "rollout_health", "probation", "downgrades", "servers"),
     *("takeover", "way_back", "ways_out", "liveness", "anonymous", "releases", "peer_stories"),
-    *("habits", "cut_off_turns", "catching_up", "failing_releases"),
+    *("habits", "cut_off_turns", "catching_up", "failing_releases", "staging"),
     *("missing_formats", "converting_back", "clock_steps"),
 )
 _OF_SERVERS = ("asgi", "aiohttp", "shutdown", "warm_up")

@@ -32,12 +32,12 @@ class Links(Hosts):
 
 
 class Story(Script):
-    """Three hosts, of which two have got 2.0 as canaries."""
+    """Three hosts with version probes, of which two have got 2.0 as canaries."""
 
     def __init__(self, seed):
         names = frozenset(("n0", "n1", "n2", "late"))
         config = WorldConfig(nodes=3, probing=PROBING, supervision=SUPERVISION, prepares=names)
-        super().__init__(Links(config, Random(seed), lambda *_: None))
+        super().__init__(Links(config, Random(seed), lambda *_: None, probed=names))
         self.programs = self.world.programs = Programs(self.world, self._rng, {}, names)
         self._form()
         strategy = Strategy(canary=2, on_unhealthy=OnUnhealthy.ALL)

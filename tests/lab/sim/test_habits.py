@@ -48,8 +48,8 @@ def baking(*habits, **config):
 
 
 @pytest.mark.parametrize("takes_over", [False, True])
-def test_a_rollback_does_not_prepare_it(takes_over):
-    story = baking(*ONLY_COPY, takes_over=takes_over)
+def test_a_host_with_a_version_probe_does_not_prepare_it(takes_over):
+    story = baking(*ONLY_COPY, takes_over=takes_over, probed=True)
     story.order(ROLL_BACK)
     assert story.ends_with(OLD, 30.0)
     assert story.ran(PREPARE, OLD) == []
@@ -71,7 +71,7 @@ def test_nor_does_a_node_that_undoes_a_failed_takeover():
     ids=["the install step fails", "the program does not start", "only the probes fail"],
 )
 def test_it_is_prepared_once_if_it_does_not_come_up(habits, runs):
-    story = baking(Habit.EMPTIED_CACHE, *habits, runs=runs, step_s=600.0)
+    story = baking(Habit.EMPTIED_CACHE, *habits, runs=runs, step_s=600.0, probed=True)
     story.order(ROLL_BACK)
     assert story.ends_with(OLD, 120.0)
     assert sorted(story.ran(PREPARE, OLD)) == ["n0", "n1"]
@@ -95,7 +95,7 @@ def test_hosts_that_only_wait_for_the_last_one_keep_their_only_copy():
 
 
 def test_a_release_that_fails_twice_pauses_the_rollback():
-    story = baking()
+    story = baking(probed=True)
     story.world.programs.broken_s[OLD] = story.world.agenda.now_s
     story.order(ROLL_BACK)
     story.wait(300.0)
@@ -166,7 +166,7 @@ def test_a_node_that_undoes_its_way_to_a_release_that_cannot_start_may_be_skippe
 @pytest.mark.parametrize("now", [False, True])
 @pytest.mark.parametrize("takes_over", [False, True])
 def test_a_node_that_is_skipped_between_its_attempts_starts_no_half_release(takes_over, now):
-    story = Story(Habit.EMPTIED_CACHE, Habit.BUILDS, takes_over=takes_over)
+    story = Story(Habit.EMPTIED_CACHE, Habit.BUILDS, takes_over=takes_over, probed=True)
     story.start(bake_ms=3_600_000)
     assert story.until(lambda: story.serve(NEW) and not story.record.rollout.turns, 1000.0)
     story.order(ROLL_BACK)

@@ -213,6 +213,13 @@ class Operator:
             case If.MIGRATED | If.NOT_MIGRATED:
                 # Simulated migrations have no data, so the size of the cluster varies the answer.
                 return bool(len(world.machines) % 2) == (way.condition == If.MIGRATED)
+            case If.ON_DISK:
+                members = world.store.state.members
+                return all(
+                    (failed := members[machine.name].preparation) is not None
+                    and world.has_on_disk(machine, world.versions.index(failed.version))
+                    for machine in self._machines(way)
+                )
             case If.VICTIM:
                 newest = max(machine.version for machine in world.machines.values())
                 return world.is_bad(newest) and not world.is_repairable(self._machines(way))

@@ -239,6 +239,14 @@ INVARIANTS: Mapping[str, str] = {
     "S81 a step of the store's clock shortens no wait": (
         "A step of the store's clock ends a bake time, a probation or a soak time early."
     ),
+    "S82 no claim about code that does not run": (
+        "A member counts as healthy and checked, although other code than its installed release"
+        " serves."
+    ),
+    "S83 a rollback brings the old code back": (
+        "A rollback ends with the newer code on a host that should have prepared, or without saying"
+        " that it has skipped that step."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # For each rule by which the store refuses a request, the invariant that the rule protects.

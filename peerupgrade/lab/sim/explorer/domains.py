@@ -167,6 +167,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Rollout.turns, Rollout.preparing, Rollout.skipped, Rollout.failed, Rollout.rolling_back,
         Rollout.stages_done, Rollout.task, ClusterRecord.rollout_end, ClusterRecord.task_end,
         Rollout.task_given_up, Rollout.excused, Rollout.continues, Rollout.last_good,
+        Rollout.prepare_waived, Profile.prepare_only_checks,
         Rollout.failing_before, Rollout.others_coped, PersistedState.trusts_probes,
         Hold.by, Hold.reason, Hold.at_ms, Hold.release,
         UpgradeInProgress.started_at_ms,

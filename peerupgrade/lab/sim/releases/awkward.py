@@ -27,7 +27,7 @@ from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.releases.habits import BUILD_S, LATE, AwkwardHosts, AwkwardPrograms, Habit
 from peerupgrade.lab.sim.releases.programs import FIXED, NEW, OLD, Flaw
-from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents
+from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents, draw_probed
 
 _VERSIONS = ("1.0", "2.0", "2.1")
 # The habits of upgrade steps, which can be combined freely.
@@ -95,6 +95,11 @@ class Awkward(Script):
             migrations=(),
         )
         world = AwkwardHosts(config, rng, lambda *_: None, tracing=tracing)
+        # Without a version probe, a working host prepares its only copy away (R76). It must keep
+        # serving then, but nothing can help if its release fails afterwards.
+        loses_copy = {Habit.CLEARS_FOLDER, Habit.NEWEST_ONLY} <= habits
+        needs_probe = loses_copy and self._plot is not Plot.SECOND_THOUGHTS
+        world.probed = config.prepares if needs_probe else draw_probed(rng, config.prepares)
         world.habits, world.exits = frozenset(habits), rng.random() < 0.5
         world.exits &= config.supervision is not None and self._plot in _GOES_WRONG
         world.programs = AwkwardPrograms(world, rng, {}, config.prepares, rng.uniform(1.5, 12.0))
@@ -148,6 +153,13 @@ class Awkward(Script):
         self._roll_out(NEW, Flaw.NONE, bake_ms=600_000)
         self._wait(self._rng.uniform(0.0, 15.0))
         self._order(AbortRollout(OPERATOR, rollback=True))
+        if Habit.NEWEST_ONLY in self.world.habits and not self.world.probed:
+            # A working host must prepare first, and cannot (R76).
+            self._run_until(self._has_ended_or_paused)
+            problem = "a host whose prepare step has failed does not keep serving"
+            serves = self.world.programs.serves
+            self._expect(lambda: all(map(serves, self._machines)), problem, "S68")
+            return
         problem = "the rollback of a working release does not end"
         self._expect(partial(self._has_ended_with, OLD), problem, "S68", self._limit_s)
 
@@ -285,10 +297,12 @@ class Awkward(Script):
         """How long it may take until a host serves.
 
         If the old release does not come up, each host in turn may have to build it again (R76).
+        Without a version probe, the hosts that work build it first, but all at the same time.
         """
         habits = self.world.habits
         builds = Habit.BUILDS in habits and bool(habits & {Habit.EMPTIED_CACHE, Habit.MIGRATES})
-        return (_SOON_S + BUILD_S * builds) * (len(self._machines) if builds else 1)
+        first_s = BUILD_S if Habit.BUILDS in habits and not self.world.probed else 0.0
+        return first_s + (_SOON_S + BUILD_S * builds) * (len(self._machines) if builds else 1)
 
     def _check_service(self, *, is_attended: bool) -> None:
         """Check that a host serves steadily in the end, if any available release works (S68)."""

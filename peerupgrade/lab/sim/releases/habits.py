@@ -117,7 +117,7 @@ class AwkwardHosts(Hosts):
 
     def configured(self, config: NodeConfig) -> NodeConfig:
         """Let the agents catch up, and give them a `before_command` if the release needs one."""
-        config = replace(config, catches_up=True)
+        config = replace(Hosts.configured(self, config), catches_up=True)
         if Habit.NEEDS_BEFORE not in self.habits:
             return config
         before = announced(registered(self.config, config.installed))[HookPhase.BEFORE]

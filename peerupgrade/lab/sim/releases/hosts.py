@@ -42,7 +42,7 @@ class Source(StrEnum):
         return self in (Source.GONE, Source.HANGS)
 
 
-_DOWNLOAD_S = {Source.SLOW: 35.0, Source.HANGS: 600.0}  # the default time limit of a step
+DOWNLOAD_S = {Source.SLOW: 35.0, Source.HANGS: 600.0}  # the default time limit of a step
 
 
 @dataclass(slots=True)
@@ -52,12 +52,14 @@ class Hosts(World):
     Attributes:
         downloads: The releases that machines with a prepare step have on their disks.
         tried: The releases that machines have had installed.
+        probed: The machines that have a version probe.
     """
 
     programs: Programs = field(init=False)
     source: Source = Source.UP
     downloads: set[tuple[str, int]] = field(default_factory=set)
     tried: set[tuple[str, int]] = field(default_factory=set)
+    probed: frozenset[str] = frozenset()
     _preparing: dict[str, effects.TurnStepOrder] = field(default_factory=dict)
     _has_broken_install: bool = False
     _endings: dict[tuple[str, str, int], list[Ending]] = field(default_factory=dict)
@@ -67,7 +69,8 @@ class Hosts(World):
         return self.versions[min(version, OLD)]
 
     def configured(self, config: NodeConfig) -> NodeConfig:
-        """Make the node in a container ephemeral."""
+        """Give some agents a version probe, and make the node in a container ephemeral."""
+        config = replace(config, asks_version=config.id in self.probed)
         is_container = config.id == CONTAINER
         return replace(config, ephemeral=True, lease_s=_LEASE_S) if is_container else config
 
@@ -110,6 +113,10 @@ class Hosts(World):
             return False
         return World.is_repairable(self, machines)
 
+    def has_on_disk(self, machine: Machine, release: int) -> bool:
+        """True if a machine's install step would find this release without a prepare step."""
+        return (machine.name, release) in self.downloads
+
     def repair(self, machines: Sequence[Machine]) -> None:
         """Bring the source back, and remove the flaws that show on one machine only."""
         self.source, programs = Source.UP, self.programs
@@ -132,7 +139,7 @@ class Hosts(World):
             case effects.RunTurnStep(order) if order.progress.step is TurnStep.PREPARE:
                 self._preparing[machine.name] = order
                 end = partial(self._end_download, machine, order, fails=self.source.is_lost)
-                self.act_later(machine, _DOWNLOAD_S.get(self.source, 0.3), end)
+                self.act_later(machine, DOWNLOAD_S.get(self.source, 0.3), end)
             case effects.StopTurnStep(note) if stopped := self._preparing.pop(machine.name, None):
                 ended = inputs.TurnStepEnded(stopped, StepOutcome.FAILED, note)
                 self.feed_later(machine, 0.0, ended)
@@ -157,9 +164,12 @@ class Hosts(World):
         if self._preparing.get(machine.name) is order:
             del self._preparing[machine.name]
             if not fails:
-                self.downloads.add((machine.name, self.versions.index(order.progress.version)))
+                self._fetched(machine, self.versions.index(order.progress.version))
             outcome = StepOutcome.FAILED if fails else StepOutcome.DONE
             self.feed(machine, inputs.TurnStepEnded(order, outcome))
+
+    def _fetched(self, machine: Machine, release: int) -> None:
+        self.downloads.add((machine.name, release))
 
     def _lacks(self, machine: Machine, progress: TurnProgress) -> bool:
         """True if a machine has a prepare step, and its disk lacks the release of this turn."""
@@ -194,11 +204,14 @@ class Hosts(World):
             outcome = self._check(machine, order.progress)
         else:
             outcome = StepOutcome.DONE if self._run(machine, order.progress) else StepOutcome.FAILED
-        # After each step, an agent reads the version of the running program, or else of the disk.
-        process = self.programs.process_on(machine)
-        if process is None or process.release == machine.version:
+        if self._reports_disk(machine):
             self.reload(machine)
         self.feed(machine, inputs.TurnStepEnded(order, outcome))
+
+    def _reports_disk(self, machine: Machine) -> bool:
+        """True unless an agent reads another version from its running program after a step."""
+        process = self.programs.process_on(machine)
+        return process is None or process.release == machine.version
 
     def _check(self, machine: Machine, progress: TurnProgress) -> StepOutcome:
         """Answer a node that asks after an interruption whether its step was done."""

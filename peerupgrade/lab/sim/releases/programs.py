@@ -96,9 +96,13 @@ class Programs(ProgramRunner):
     _first_started_s: dict[int, float] = field(default_factory=dict)
     _processes: dict[str, Process] = field(default_factory=dict)
 
+    def code_on(self, machine: Machine) -> int:
+        """Return the release whose code a machine would start now."""
+        return machine.version
+
     def flaw_on(self, machine: Machine) -> Flaw:
         """Return the flaw of the release on a machine's disk."""
-        flaw = self.flaws.get(machine.version, Flaw.NONE)
+        flaw = self.flaws.get(self.code_on(machine), Flaw.NONE)
         return flaw if machine.name in self.hosts else Flaw.NONE
 
     def process_on(self, machine: Machine) -> Process | None:
@@ -119,7 +123,7 @@ class Programs(ProgramRunner):
         if machine.name in self.partly_installed:
             require(f"S63: {machine.name} starts a partly installed release")
         flaw, now_s = self.flaw_on(machine), self.world.agenda.now_s
-        process = Process(machine.version, flaw, now_s, machine.pid, crashed_s)
+        process = Process(self.code_on(machine), flaw, now_s, machine.pid, crashed_s)
         self._processes[machine.name] = process
         self._first_started_s.setdefault(process.release, now_s)
         self._tell(machine, ProgramState.STARTED)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from copy import copy
 from random import Random
 from typing import Any
 
@@ -39,6 +40,11 @@ def draw_agents(rng: Random, nodes: int, runs: int, takes_over: int, **more: Any
         takes_over=supervision is not None and rng.choice([False, *[True] * takes_over]),
         **more,
     )
+
+
+def draw_probed(rng: Random, names: frozenset[str]) -> frozenset[str]:
+    """Give all or none of the hosts a version probe, without changing a kept seed's other draws."""
+    return names if copy(rng).random() < 0.5 else frozenset()
 
 
 class Script:

@@ -2,7 +2,8 @@
 
 Theory of operation: the operator gives at most one command, and then leaves. Nothing is repaired,
 so a dead host stays dead, and a source of releases stays gone. A host can install only what its
-prepare step has left on its disk.
+prepare step has left on its disk. If that step fails, a working host without a version probe keeps
+the new release.
 
 Two things are not combined with a source that is gone, because no order of steps can help then: an
 emptied download cache, and a flaw on a host that has never had the good release.
@@ -19,9 +20,9 @@ from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.machine import Machine
-from peerupgrade.lab.sim.releases.hosts import Hosts, Source
+from peerupgrade.lab.sim.releases.hosts import DOWNLOAD_S, Hosts, Source
 from peerupgrade.lab.sim.releases.programs import NEW, OLD, Flaw, Programs
-from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents
+from peerupgrade.lab.sim.releases.script import OPERATOR, Script, draw_agents, draw_probed
 
 _FLAWS = (Flaw.EXITS_AT_ONCE, Flaw.NEVER_HEALTHY, Flaw.FAILS_VERIFY, Flaw.HANGS_LATER)
 # How long the rollback runs before it is judged. Hosts that serve before their turn prove nothing.
@@ -46,7 +47,7 @@ class Unattended(Script):
         prepares = frozenset([_LATE, *(f"n{index}" for index in range(nodes))])
         config = draw_agents(rng, nodes, runs=1, takes_over=1, prepares=prepares)
         super().__init__(Hosts(config, rng, lambda _world, _what: None, tracing=tracing))
-        self._coverage = coverage
+        self._coverage, self.world.probed = coverage, draw_probed(rng, prepares)
         self._kind: RollbackKind = rng.choice(
             [*RollbackKind, RollbackKind.AUTOMATIC, RollbackKind.ROLLBACK]
         )
@@ -85,6 +86,9 @@ class Unattended(Script):
         self._roll_back()
         self._inject_mishap(rng.choice(self._machines))
         self._run_until(self._has_ended_or_paused, _WATCHED_S)
+        if self._source is Source.HANGS and not world.probed:
+            # A host in its turn stays drained until its prepare step has timed out (R76).
+            self._run_until(self._is_rolled_back, DOWNLOAD_S[Source.HANGS])
         self._expect(self._is_rolled_back, "the rollback leaves a living host behind", "S63")
         if self._kind is not RollbackKind.DOWNGRADE and self._record.acting != world.versions[OLD]:
             require("S63: the version has risen during the rollback")
@@ -126,4 +130,6 @@ class Unattended(Script):
             return all(map(world.programs.serves, living))
         # The late host has never had the old release, and cannot get it without the source.
         stays = [_LATE] if self._source.is_lost else []
+        if self._source.is_lost and not world.probed:  # a working host has to prepare (R76)
+            stays += [machine.name for machine in living if machine.version == NEW]
         return all(map(world.programs.serves, living)) and self._all_serve(OLD, stays)
