@@ -549,7 +549,9 @@ class Handlers:
 
     @_answers(Contract.retry_node)
     async def _retry_node(self, request: requests.RetryNode) -> upgrade.Upgrade:
-        return await self._run_command(commands.RetryNode(request.name, request.by, request.reason))
+        return await self._run_command(
+            commands.RetryNode(request.name, request.by, request.reason, request.unprepared)
+        )
 
     @_answers(Contract.skip_node)
     async def _skip_node(self, request: requests.SkipNode) -> upgrade.Upgrade:

@@ -371,11 +371,14 @@ class RetryNode(Request, frozen=True, kw_only=True):
 
     Attributes:
         name: The name of the node whose step failed.
+        unprepared: In a rollback whose step `prepare` has failed, install what is on the node's
+            disk. Only a version probe checks that this is the older release.
     """
 
     name: Line
     by: Line
     reason: Text = ""
+    unprepared: bool = False
 
 
 class SkipNode(Request, frozen=True, kw_only=True):

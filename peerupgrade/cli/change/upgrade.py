@@ -405,12 +405,18 @@ async def retry(
     /,
     *,
     all_: Annotated[bool, flag("Retry on every node whose step has failed.")] = False,
+    unprepared: Annotated[
+        bool, flag("In a rollback, install what is on the disk if the prepare step has failed.")
+    ] = False,
     control: Control = DEFAULT_CONTROL,
 ) -> int:
     """Retry the failed or interrupted step on some nodes.
 
     If the rollout has left a node out because of that failure, the node is upgraded after all. A
     task, such as a restart, then runs on it again from the beginning.
+
+    Use --unprepared only if the install step still finds the older release. One that copies
+    whatever was prepared last would keep the newer code, and only a version probe notices that.
 
     Examples:
         peerupgrade upgrade retry n2
@@ -419,9 +425,12 @@ async def retry(
     if bool(names) == all_:
         raise ConfigError("retry needs either names of nodes or --all", hint="give one of them")
     client = connect(control)
-    send = partial(client.retry_node, by=author(control.by), reason=control.reason)
+    send = partial(
+        client.retry_node, by=author(control.by), reason=control.reason, unprepared=unprepared
+    )
     names = names or await _failed_nodes(client)
-    return await control.finish_each(client, names, send, "retries the step")
+    does = "installs what is on its disk, not checked" if unprepared else "retries the step"
+    return await control.finish_each(client, names, send, does)
 
 
 async def _failed_nodes(client: Client) -> tuple[str, ...]:
