@@ -561,8 +561,15 @@ class Handlers:
 
     @_answers(Contract.abort_upgrade)
     async def _abort_upgrade(self, request: requests.AbortUpgrade) -> upgrade.Upgrade:
+        version = None
+        if request.version is not None:
+            version = (await self._view.read_scheme()).parse(request.version)
+        elif request.owner:
+            raise HttpError(422, "owner is given without version", "name the version, too")
         return await self._run_command(
-            commands.AbortRollout(request.by, request.reason, request.rollback, request.now)
+            commands.AbortRollout(
+                request.by, request.reason, request.rollback, request.now, version, request.owner
+            )
         )
 
     async def _run_command(self, command: commands.OperatorCommand) -> upgrade.Upgrade:

@@ -400,12 +400,17 @@ class AbortUpgrade(Request, frozen=True, kw_only=True):
     Attributes:
         rollback: Return every node to the last good release.
         now: Stop the nodes' running upgrade steps instead of waiting for their end.
+        version: Abort only an upgrade to this version. If there is none, or nothing is left to do,
+            the request is refused by the rule `nothing_to_abort`.
+        owner: With `version`, abort the upgrade only if this operator has started it.
     """
 
     by: Line
     reason: Text = ""
     rollback: bool = False
     now: bool = False
+    version: VersionText | None = None
+    owner: Text = ""
 
 
 class PlanDowngrade(Request, frozen=True, kw_only=True):

@@ -17,6 +17,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.rollout_goal import Goal, goal_of, identified, is_doing_it, judge
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade, UpgradePlan
 from peerupgrade.cli.change.each_node import send_for
+from peerupgrade.cli.change.named_abort import abort_named
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.rollout_screen import print_end, print_rollout
 from peerupgrade.cli.declare import command
@@ -30,6 +31,7 @@ from peerupgrade.cli.options.strategy import (
     NewVersion,
 )
 from peerupgrade.cli.options.target import DEFAULT, NodeNames, Target, choose, connect, next_poll
+from peerupgrade.cli.options.versions import is_same_build
 from peerupgrade.cli.terminal import rollout_progress
 from peerupgrade.cli.terminal.assessment import (
     ask_for_assessment,
@@ -44,7 +46,7 @@ from peerupgrade.cli.terminal.show import (
 )
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.assessment.assess import Assessment
-from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome
+from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutOutcome, RolloutPhase
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.errors import (
     ConfigError,
@@ -468,8 +470,13 @@ async def skip_(
 
 @command("upgrade abort", responds="abort_upgrade")
 async def abort(
+    version: Annotated[
+        str | None, option("Version whose upgrade is meant.", "the latest rollout of any kind")
+    ] = None,
+    /,
     *,
     rollback: Annotated[bool, flag("Return every node to the last good release.")] = False,
+    mine: Annotated[bool, flag("Do nothing if another operator (--by) has started it.")] = False,
     now: _Now = False,
     control: Control = DEFAULT_CONTROL,
 ) -> int:
@@ -478,22 +485,53 @@ async def abort(
     Every node keeps its installed version; to go back, use `peerupgrade rollback VERSION`. The
     acting version does not rise to an aborted release, even if every node has it.
 
-    --rollback is for pipelines, which can call it after any failure. It rolls back the current or
-    last rollout to the last good release, and is refused once the acting version has risen.
+    --rollback rolls back the current or last rollout to the last good release, and is refused once
+    the acting version has risen.
+
+    With a version, the command does nothing to any other rollout, and is safe to repeat. If it has
+    nothing to do, it says why, and exits with 0. A pipeline should name its version and add --mine;
+    see `peerupgrade guide rollouts`.
 
     With --wait the exit code is 0 after a complete rollback, and 5 after an abort without one.
 
     Examples:
         peerupgrade upgrade abort --reason "2.0 is too slow"
-        peerupgrade upgrade abort --now
+        peerupgrade upgrade abort 2.0 --now
     """
-    client = connect(control)
-    upgrade = await client.abort_upgrade(
-        by=author(control.by), reason=control.reason, rollback=rollback, now=now
-    )
+    if mine and version is None:
+        raise ConfigError("--mine needs a version", hint="name it: upgrade abort VERSION --mine")
+    client, by, reason = connect(control), author(control.by), control.reason
+    if version is None:
+        answer: Upgrade | str = await client.abort_upgrade(
+            by=by, reason=reason, rollback=rollback, now=now
+        )
+    else:
+        answer = await abort_named(
+            client, version, by if mine else "", by=by, reason=reason, rollback=rollback, now=now
+        )
+    if isinstance(answer, str):
+        return await _abort_nothing(control, client, answer, version if rollback else None)
     message = "the rollback started" if rollback else "the rollout is aborted"
-    goal = Goal(goal_of(upgrade).rollout_id, rolls_back=rollback)
-    return await control.finish(client, upgrade, message, goal)
+    goal = Goal(goal_of(answer).rollout_id, rolls_back=rollback)
+    return await control.finish(client, answer, message, goal)
+
+
+async def _abort_nothing(control: Control, client: Client, why: str, unwanted: str | None) -> int:
+    """Say why an abort has changed nothing; --wait follows a running rollback of `unwanted`."""
+    upgrade, message = await client.upgrade(), f"nothing was changed: {why}"
+    running = upgrade.rollout
+    goes_back = running is not None and running.phase is RolloutPhase.ROLLING_BACK
+    if (
+        running
+        and goes_back
+        and unwanted
+        and await is_same_build(client, running.version, unwanted)
+    ):
+        goal = Goal(running.id, rolls_back=True, for_any_cause=True)
+        return await control.finish(client, upgrade, message, goal)
+    control.printed_json(client)
+    print_message(message)  # also beside JSON, which does not show that nothing has happened
+    return ExitCode.OK
 
 
 # --- waiting --------------------------------------------------------------------------------------

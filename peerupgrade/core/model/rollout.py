@@ -430,6 +430,7 @@ class EndedRollout(Struct, frozen=True):
             gone, an operator has ended it, and the master sets no other.
         others_coped: As in `Rollout`. If this rollout has shown nothing, it is that of the last.
         unprepared: The members that have gone back without their prepare step (R76).
+        by: The operator who has started it; "" if a master of an older release has ended it.
     """
 
     id: str
@@ -452,6 +453,7 @@ class EndedRollout(Struct, frozen=True):
     was_held: Annotated[bool, levels.ANY] = False
     others_coped: Annotated[bool | None, levels.ANY] = None
     unprepared: Annotated[tuple[str, ...], levels.ANY] = ()
+    by: Annotated[str, levels.ANY] = ""
 
     @property
     def kind(self) -> RolloutKind:

@@ -114,6 +114,10 @@ class Rule(Described):
     )
     EPHEMERAL = "ephemeral", "Only ephemeral nodes are concerned, and their platform replaces them."
     NOTHING_TO_DO = "nothing_to_do", "Every node has the version already."
+    NOTHING_TO_ABORT = (
+        "nothing_to_abort",
+        "The named upgrade is not the latest rollout, has another owner, or is undone already.",
+    )
     NOTHING_TO_RETRY = "nothing_to_retry", "No step of the node has failed."
     NOTHING_TO_ROLL_BACK = "nothing_to_roll_back", "No node has the version of the last rollout."
     ABORTED = "aborted", "The rollout was aborted already."

@@ -92,7 +92,9 @@ def under_way(rollout: Rollout, left: str, *, has_stopped: bool = False) -> Bloc
 def in_progress(rollout: Rollout) -> str:
     """Say that a rollout is in progress, for the refusal of a command that must wait for it."""
     goes_back = rollout.phase is RolloutPhase.ROLLING_BACK
-    return f"{'the rollback of ' if goes_back else ''}{rollout.title} is in progress"
+    if goes_back:  # the operator who has started the rollout need not have ordered its rollback
+        return f"the rollback of {rollout.title} is in progress; its owner is {rollout.by}"
+    return f"{rollout.title} is in progress, started by {rollout.by}"
 
 
 def remedies_to_end(rollout: Rollout) -> Ways:

@@ -102,6 +102,7 @@ from peerupgrade.core.rollout.members import (
     takes_part,
     version_before,
 )
+from peerupgrade.core.rollout.named_abort import latest_rollout, why_nothing_to_abort
 from peerupgrade.core.rollout.preparation import (
     failed_preparations,
     retry_preparations,
@@ -210,12 +211,17 @@ class AbortRollout(Struct, frozen=True):
         rollback: Whether to return all nodes to the last good release. This also works
             after an abort, and after the rollout has ended.
         now: Whether to interrupt the running steps instead of waiting for their end.
+        version: The version whose upgrade is meant. With it, the command is refused with
+            `NOTHING_TO_ABORT` whenever it must change nothing; see `named_abort`.
+        owner: With `version`, the operator who must have started that upgrade; "" for anybody.
     """
 
     by: str
     reason: str = ""
     rollback: bool = False
     now: bool = False
+    version: Version | None = None
+    owner: str = ""
 
 
 _RolloutCommand: TypeAlias = (
@@ -255,6 +261,8 @@ def apply_command(
         return change_freezes(snapshot, command)
     if isinstance(command, ChangePartitions):
         return change_partitions(snapshot, command)
+    if isinstance(command, AbortRollout) and command.version is not None:
+        _check_is_meant(snapshot, command, command.version)
     if not is_formed(snapshot):
         raise Refusal(rule_text(Rule.FORMING), Rule.FORMING, ASK_WHY)
     record = snapshot.record
@@ -270,6 +278,16 @@ def apply_command(
     else:
         rollout, kind = _roll_back_ended(snapshot, record, command), HistoryKind.ROLLED_BACK
     return SetRollout(record.revision, rollout, kind, command.by, command.reason)
+
+
+def _check_is_meant(snapshot: Snapshot, command: AbortRollout, version: Version) -> None:
+    """Refuse an abort that names another rollout than the latest, or has nothing left to do."""
+    latest, owner = latest_rollout(snapshot.record, version), command.owner
+    why = why_nothing_to_abort(
+        latest, version.text, owner, rollback=command.rollback, now=command.now
+    )
+    if why:
+        raise Refusal(why, Rule.NOTHING_TO_ABORT, _SEE_NODES)
 
 
 def _roll_back_ended(
@@ -296,6 +314,8 @@ def _roll_back_ended(
         back = [member.id for member in changed_members(snapshot, rollback)]
         message = f"no node has {last.version} from the last rollout"
         message += f": {join_names(back)} got the last good release back" if back else ""
+        if command.version is not None:
+            raise Refusal(message, Rule.NOTHING_TO_ABORT, SEE_VERSIONS)
         raise Refusal(
             message, Rule.NOTHING_TO_ROLL_BACK, *_rollback_remedies(snapshot), SEE_VERSIONS
         )

@@ -1,0 +1,68 @@
+"""Decides whether an abort that names a version has anything to do.
+
+Theory of operation: a pipeline runs its failure handler without knowing what has failed. Its start
+may have been refused, or the rollout may have rolled itself back, and the current rollout may be
+that of another pipeline. So such an abort concerns only an upgrade to the version that it names,
+and if it names an owner, only one that this operator has started. It never orders a second time
+what has been ordered already, because that would undo the pauses and skips since then.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.rollout_kinds import RolloutPhase
+from peerupgrade.core.model.versions import Version
+
+
+class LatestRollout(NamedTuple):
+    """What an abort must know about the running rollout, or else about the last one.
+
+    The command line fills this in from the answer of a node that is too old to decide it.
+
+    Attributes:
+        is_named: Whether it is an upgrade to the version that the abort names.
+        by: The operator who has started it; "" if that is not known.
+        can_interrupt: Whether it has a turn whose step no operator has interrupted yet.
+    """
+
+    title: str
+    is_named: bool
+    by: str
+    phase: RolloutPhase
+    is_running: bool = False
+    can_interrupt: bool = False
+
+
+def latest_rollout(record: ClusterRecord | None, version: Version) -> LatestRollout | None:
+    """Describe the rollout that an abort would act on; None if there has been none."""
+    if record is None or (latest := record.rollout or record.rollout_end) is None:
+        return None
+    is_named = latest.kind.can_be_rolled_back and latest.version.is_same_build(version)
+    if (running := record.rollout) is None:
+        kind = "rollout" if latest.kind.can_be_rolled_back else "downgrade"
+        return LatestRollout(f"the {kind} to {latest.version}", is_named, latest.by, latest.phase)
+    can_interrupt = any(not turn.interrupts for turn in running.turns)
+    return LatestRollout(running.title, is_named, running.by, running.phase, True, can_interrupt)
+
+
+def why_nothing_to_abort(
+    latest: LatestRollout | None, version: str, owner: str, *, rollback: bool, now: bool
+) -> str:
+    """Say why an abort of `version` must change nothing; return "" if it has to act."""
+    if latest is None:
+        return "there has been no rollout"
+    title = latest.title
+    if not latest.is_named:
+        state = f"is in progress, started by {latest.by}" if latest.is_running else "was the last"
+        return f"no upgrade to {version} is in progress; {title} {state}"
+    if latest.phase is RolloutPhase.ROLLING_BACK:
+        return f"{title} {'is being' if latest.is_running else 'was'} rolled back already"
+    if owner and latest.by != owner:
+        return f"{title} was started by {latest.by or 'an unknown operator'}, not by {owner}"
+    if rollback:
+        return ""
+    if latest.phase is RolloutPhase.ABORTED and not (now and latest.can_interrupt):
+        return f"{title} was aborted already"
+    return "" if latest.is_running else f"{title} has ended already"
