@@ -148,7 +148,7 @@ class ClusterOperations:
         is_slow=True,
     )
     hold = Post("/v1/hold", requests.SetHold, status.ClusterRecord, "Hold back the acting version.")
-    release = Post("/v1/release", Author, status.ClusterRecord, "Release the hold.")
+    release = Post("/v1/release", requests.Release, status.ClusterRecord, "Release the hold.")
     end_bake = Post("/v1/bake/end", Author, status.ClusterRecord, "End the bake time early.")
     add_freeze = Post(
         "/v1/freeze/add", requests.AddFreeze, status.ClusterRecord, "Upgrade nothing in a period."

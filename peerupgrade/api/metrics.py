@@ -29,6 +29,7 @@ from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.messages.packets import Condition
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.member import HealthState, JobState, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import Snapshot
@@ -243,16 +244,13 @@ def _blocker_ages(report: ClusterReport) -> Metric:
 def _ages(record: ClusterRecord, now_ms: int) -> Metric:
     """Build the metric that says how long the current upgrade, pauses and hold have lasted."""
     rollout = record.rollout
-    pauses = {
-        "hold": record.hold,
-        "data_pause": record.pause,
-        "rollout_pause": rollout.pause if rollout is not None else None,
-    }
-    samples = [
-        ([what, pause.by], _age_s(pause.at_ms, now_ms))
-        for what, pause in pauses.items()
-        if pause is not None
-    ]
+    # One sample for each owner, with the oldest of their holds.
+    orders = {("hold", hold.by): hold for hold in reversed(holds_of(record))}
+    pauses = {"data_pause": record.pause, "rollout_pause": rollout.pause if rollout else None}
+    for what, pause in pauses.items():
+        if pause is not None:
+            orders[what, pause.by] = pause
+    samples = [(list(labels), _age_s(order.at_ms, now_ms)) for labels, order in orders.items()]
     if record.upgrade is not None:
         samples.append((["upgrade", ""], _age_s(record.upgrade.started_at_ms, now_ms)))
     return _labelled(MetricName.AGE, samples)

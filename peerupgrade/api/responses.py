@@ -35,6 +35,7 @@ from peerupgrade.core.gossip.view import GossipView, Sighting
 from peerupgrade.core.liveness.conditions import MemberCondition, condition_of
 from peerupgrade.core.messages.packets import Condition, Heartbeat
 from peerupgrade.core.model.evidence import release_evidence
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import ClusterRecord, is_same_and_newer
@@ -189,6 +190,7 @@ def cluster_record(record: ClusterRecord | None) -> status.ClusterRecord:
         provisional=known.probation.version if known.probation is not None else None,
         settled=known.is_settled,
         lowest_supported=known.lowest,
+        holds=holds_of(known),
         data_pause=known.pause,
         last_upgrade=known.completion,
         downgrade=downgrade,

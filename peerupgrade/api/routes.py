@@ -293,8 +293,9 @@ class Handlers:
         return _changed(await self._view.submit(SetHold(request.by, request.reason, until_ms)))
 
     @_answers(Contract.release)
-    async def _release(self, request: Author) -> status.ClusterRecord:
-        return _changed(await self._view.submit(ReleaseHold(request.by, request.reason)))
+    async def _release(self, request: requests.Release) -> status.ClusterRecord:
+        order = ReleaseHold(request.by, request.reason, owner=request.owner)
+        return _changed(await self._view.submit(order))
 
     @_answers(Contract.end_bake)
     async def _end_bake(self, request: Author) -> status.ClusterRecord:

@@ -25,6 +25,7 @@ from typing import Any
 from peerupgrade.adapters.memory import MemoryCluster
 from peerupgrade.adapters.memory_store.state import StoreState
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.reasons import cluster_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -128,7 +129,7 @@ def _waits_for_time(state: Snapshot, blockers: list[Blocker]) -> bool:
         return False
     ends_ms = [state.quarantine_ends_ms]
     ends_ms += [record.bake.ends_at_ms] if record.bake is not None else []
-    ends_ms += [record.hold.until_ms] if record.hold is not None else []
+    ends_ms += [hold.until_ms for hold in holds_of(record)]
     return max(ends_ms) > state.now_ms or any(blocker.code in _END_BY_TIME for blocker in blockers)
 
 

@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 
 from peerupgrade.base.reading.declarations import check_ordered
 from peerupgrade.core.explain.why import find_blockers
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.schemes import Scheme
 from peerupgrade.errors import (
     ConfigError,
@@ -223,7 +224,7 @@ class _Upgrade:
             await self._start(name, self._old)
         for move in moves:
             await self._do(move)
-        if self.cluster.store.state.record.hold is not None:  # since a downgrade
+        if holds_of(self.cluster.store.state.record):  # since a downgrade
             await self.cluster.release_hold()
         await self._complete(seed)
         for number, name in enumerate(names):

@@ -587,7 +587,7 @@ async def test_commit_refused(walk, monkeypatch):
     """The master is made to overlook a hold, which the store's script does not."""
     await walk.form("a", "b")
     await walk.command("hold", "--reason", "looking")
-    monkeypatch.setattr("peerupgrade.core.raising.blockers.hold_ended", lambda *_: True)
+    monkeypatch.setattr("peerupgrade.core.raising.blockers.holds_of", lambda _: ())
     for node in walk.nodes.values():
         node.installed_changed("2.0")
     for name in "ab":

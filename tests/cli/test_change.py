@@ -9,7 +9,7 @@ from fake_node import HOUR_MS, MEMBERS, NOW_MS, RECORD, V2, FakeNode, serving
 
 from peerupgrade.api.discovery import publish
 from peerupgrade.cli.change import exclude_and_slot
-from peerupgrade.core.messages.replies import Resolved
+from peerupgrade.core.messages.replies import Done, Resolved, View
 from peerupgrade.core.messages.requests import (
     ReleaseHold,
     Resolve,
@@ -19,6 +19,8 @@ from peerupgrade.core.messages.requests import (
     TakeSlot,
 )
 from peerupgrade.core.model.collections import CollectionView, Parked
+from peerupgrade.core.model.holders import with_holds
+from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.errors import ExitCode, RefusedError
 from tests.support.values import replace
@@ -34,6 +36,7 @@ def test_a_hold_shows_its_end(run, node):
 def test_the_author_is_the_user_at_the_machine(run, node, monkeypatch):
     monkeypatch.setattr("getpass.getuser", lambda: "bob")
     monkeypatch.setattr("socket.gethostname", lambda: "desk")
+    node.reply = Done(View(RECORD, "server1"))
     code, _, err = run("release", "--reason", "done")
     assert (code, err) == (0, "peerupgrade: the hold is released\n")
     assert node.asked == [ReleaseHold("bob@desk", "done")]
@@ -176,3 +179,41 @@ def test_resign_asks_the_master_by_itself(run, node):
         code, _, err = run("master", "resign", "--node", "a0")
     assert code == ExitCode.REFUSED
     assert err == "peerupgrade: n1 is not the master; ask the master: --node n1\n"
+
+
+def holding(*holds):
+    return with_holds(RECORD, holds, NOW_MS)
+
+
+OF_ANN, OF_BOB = Hold("ann", "closing", NOW_MS), Hold("bob b", "backup", NOW_MS, NOW_MS + HOUR_MS)
+BOB_REMAINS = (
+    "peerupgrade: the version is still held by bob b (backup, until 2026-05-28 21:26:40Z);"
+    " to end that: peerupgrade release --owner 'bob b'"
+)
+BOB_IS_ENDED = "peerupgrade: this has ended the hold of bob b (backup, until 2026-05-28 21:26:40Z)"
+
+
+@pytest.mark.parametrize(
+    ("words", "before", "after", "first", "others"),
+    [
+        (
+            ("hold", "--reason", "closing"),
+            [OF_BOB],
+            [OF_BOB, OF_ANN],
+            "it is released",
+            BOB_REMAINS,
+        ),
+        (("release",), [OF_ANN, OF_BOB], [OF_BOB], "the hold is released", BOB_REMAINS),
+        (("release",), [OF_BOB], [OF_BOB], "so nothing is released", BOB_REMAINS),
+        (("release",), [OF_BOB], [], "the hold is released", BOB_IS_ENDED),
+    ],
+)
+def test_hold_and_release_say_what_becomes_of_other_holds(
+    run, node, words, before, after, first, others
+):
+    node.knows(record=holding(*before))
+    node.reply = Done(View(holding(*after), "server1"))
+    code, _, err = run(*words, "--by", "ann")
+    outcome, *more = err.splitlines()
+    assert (code, more) == (0, [others])
+    assert outcome.endswith(first)

@@ -58,6 +58,7 @@ pytestmark = [
 # These are filled, but the result of the Python rule does not show what a script must do with them.
 NOT_VARIED = {
     "FindSeeds.draw": "a server draws for itself",
+    "ReleaseHold.owner": "the node reads it when it makes a SetHolds, and no script does",
     "Commit.partitions": "the adapter of the partitions reads it, and no script does",
     "Commit.clock_step_ms": "only a step of the clock shows it; see test_clock_steps.py",
     "Commit.raise_ahead": "only acknowledgements show it; see test_raise_ahead.py",
@@ -184,7 +185,7 @@ async def pause(stage, kind):
     return [full(kind, kind="pause")]
 
 
-@example(r.SetRollout, r.SetDowngrade, r.SetFreezes, r.SetBake, r.SetRepartition)
+@example(r.SetRollout, r.SetDowngrade, r.SetFreezes, r.SetBake, r.SetRepartition, r.SetHolds)
 async def command(stage, kind):
     return [full(kind, revision=stage.state.record.revision)]
 

@@ -5,10 +5,11 @@ import pytest
 from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.model.good_release import rejected_releases
+from peerupgrade.core.model.holders import held_release
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, StoppedNode
-from peerupgrade.core.model.record import Bake, UpgradeInProgress, held_release
+from peerupgrade.core.model.record import Bake, UpgradeInProgress
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.raising.abort_hold import abort_hold
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision

@@ -8,10 +8,11 @@ from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.explain.why import explain
 from peerupgrade.core.membership.health import STILL_STARTING
 from peerupgrade.core.model.collections import CollectionView
+from peerupgrade.core.model.holders import held_release
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
-from peerupgrade.core.model.record import CompletedUpgrade, held_release
+from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import RefusedRelease
 from peerupgrade.core.model.ways import Act, If

@@ -100,6 +100,7 @@ _RULES: Mapping[type[requests.ServerRequest], Callable[[Transaction, Any], Reply
     requests.SetFreezes: write_command,
     requests.SetBake: write_command,
     requests.SetRepartition: write_command,
+    requests.SetHolds: write_command,
     requests.TakeSlot: take_slot,
     requests.ReturnSlot: return_slot,
     requests.Claim: claim,

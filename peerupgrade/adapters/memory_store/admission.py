@@ -84,6 +84,7 @@ def init(tx: Transaction, request: Init) -> Reply:
             bootstrap_expect=request.bootstrap_expect,
             created_at_ms=tx.now_ms,
             hold=record.hold if record is not None else None,
+            hold_list=record.hold_list if record is not None else None,
             identity=tx.identity,
             scheme=request.scheme,
             level=level_with(request.partitions),

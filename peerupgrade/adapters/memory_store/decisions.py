@@ -23,6 +23,7 @@ from peerupgrade.core.messages.requests import (
     SetDowngrade,
     SetFreezes,
     SetHold,
+    SetHolds,
     SetRepartition,
     SetRollout,
 )
@@ -56,7 +57,8 @@ def hold(tx: Transaction, request: SetHold | ReleaseHold) -> Reply:
 
 
 def write_command(
-    tx: Transaction, request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition
+    tx: Transaction,
+    request: SetRollout | SetDowngrade | SetFreezes | SetBake | SetRepartition | SetHolds,
 ) -> Reply:
     """Store an operator's command, unless the record that it was checked against has changed."""
     record = tx.state.record
@@ -76,6 +78,8 @@ def write_command(
             schema_bakes=request.schema_bakes,
             rollout=request.rollout,
         )
+    elif isinstance(request, SetHolds):
+        new = replace(record, hold=request.hold, hold_list=request.hold_list, hold_lapsed=False)
     elif isinstance(request, SetRepartition):
         new = replace(record, repartition=request.repartition)
     else:

@@ -100,6 +100,7 @@ from peerupgrade.core.messages.requests import (
     SetDowngrade,
     SetFreezes,
     SetHold,
+    SetHolds,
     SetRepartition,
     SetRollout,
     SkipMigration,
@@ -137,6 +138,7 @@ _SHARED_SCRIPTS: Mapping[type[Request], str] = {
     SetFreezes: "command",
     SetBake: "command",
     SetRepartition: "command",
+    SetHolds: "command",
 }
 _NAMES: Mapping[type[Request], str] = {
     kind: _SHARED_SCRIPTS.get(kind, re.sub("(?<!^)(?=[A-Z])", "_", kind.__name__).lower())
@@ -177,6 +179,7 @@ _HINT = "check whether another program uses the same keys"
 # These requests fail unless the replicas confirm them, because their callers rely on the result.
 _ACKNOWLEDGED = (
     SetHold,
+    SetHolds,
     ReleaseHold,
     SetRollout,
     SetDowngrade,

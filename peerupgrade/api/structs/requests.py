@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from peerupgrade.api.structs.base import Line, Request, Text, VersionText
+from peerupgrade.api.structs.base import Author, Line, Request, Text, VersionText
 from peerupgrade.api.structs.strategy import StrategyChanges
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
 
@@ -101,6 +101,17 @@ class NewerRecord(Request, frozen=True, kw_only=True):
 
     wait: Annotated[int, Meta(ge=0, le=2**53)] | None = None
     timeout_s: Annotated[float, Meta(ge=0, le=300)] = 30.0
+
+
+class Release(Author, frozen=True, kw_only=True):
+    """A request to end holds of the acting version.
+
+    Attributes:
+        owner: Whose holds end. By default, those of `by` do. If `by` has none, and has had none
+            within a day, all holds end.
+    """
+
+    owner: Text = ""
 
 
 class SetHold(Request, frozen=True, kw_only=True):

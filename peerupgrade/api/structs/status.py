@@ -229,7 +229,8 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
         settled: Whether every member has confirmed the acting version.
         data: All shared data is in the format of this version or newer.
         lowest_supported: The oldest version that every member supports.
-        hold: The order that holds back the acting version, if any.
+        hold: Of the orders that hold back the acting version, the one that lasts longest.
+        holds: All of these orders, oldest first. Older nodes send none, and know only `hold`.
         bake: The period for which all nodes must run the next version before it becomes active,
             once that period has begun.
         data_pause: The order that pauses the conversion of shared data, if any.
@@ -267,6 +268,12 @@ class ClusterRecord(Freshness, frozen=True, kw_only=True):
     partitions: int = 1
     repartition: Repartition | None = None
     rollout_id: str | None = None
+    holds: tuple[Hold, ...] | None = None
+
+    @property
+    def all_holds(self) -> tuple[Hold, ...]:
+        """The orders that hold back the acting version, whatever release the node has."""
+        return self.holds or ((self.hold,) if self.hold is not None else ())
 
 
 class ProbeAnswer(Response, frozen=True, kw_only=True):

@@ -189,7 +189,8 @@ function receive(board) {
 const REASON = { name: "reason", label: "Reason, for the history", required: true };
 const ACTIONS = {
   hold: ["Hold the acting version", "v1/hold", "No node switches to a newer version until an operator releases the hold.", REASON],
-  release: ["Release the hold", "v1/release", "The acting version may rise again.", REASON],
+  release: ["Release the hold", "v1/release", "Your own holds end, or all of them if you have had none within a day. Without any hold, the acting version may rise again.",
+    { name: "owner", label: "To end the holds of somebody else instead, their name" }, REASON],
   endBake: ["End the bake time", "v1/bake/end", "The acting version rises to the newest one that all nodes have, without waiting any longer. From then on, the previous release is refused.", REASON],
   start: ["Start a rollout", "v1/upgrade/start", "Every node is taken down, upgraded and brought back, in the order of the plan.",
     { name: "version", label: "Version to install", required: true }, { name: "strategy.budget", label: "Nodes that may be down at the same time", value: STRATEGY.budget, type: "number", min: 1 },
@@ -263,6 +264,7 @@ async function ask(path, form, names) {
   for (const input of form.querySelectorAll("input")) {
     const value = input.type === "hidden" ? true : input.type === "checkbox" ? input.checked : input.type === "number" ? Number(input.value) : input.value.trim();
     const [outer, inner] = input.name.split(".");
+    if (value === "" && !input.required) continue; // an older node may not know the field
     if (inner) body[outer] = { ...body[outer], [inner]: value };
     else body[outer] = value;
   }
@@ -458,9 +460,11 @@ function summary(members) {
 
 const versionOf = (concern) => concern.ways.find((way) => way.act === "rollback")?.arguments?.[0] ?? state.upgrade.rollback_to;
 
+const ownerOf = (concern) => (concern.code === "hold" && state.cluster.holds?.find((one) => one.at_ms === concern.since_ms)?.by) || undefined;
+
 const remedyOf = (concern) => [
   concern.remedy && !concern.in_progress ? h("p", {}, `What to do: ${concern.remedy}`) : null,
-  buttons(concern.actions.map((action) => actionButton(action, concern.subjects, { version: versionOf(concern) }))),
+  buttons(concern.actions.map((action) => actionButton(action, concern.subjects, { version: versionOf(concern), owner: ownerOf(concern) }))),
 ];
 
 /** The headline. It tells of the first concern, so the rest of that concern belongs here, and in no list. */
@@ -530,7 +534,7 @@ const DRAWN = {
       remarks(),
       part("jobs", cluster.jobs?.length ? [h("h2", {}, "Master jobs"), table(["Job", "State", "Node", "For", "Note"], cluster.jobs.map((one) => [one.name, one.state, one.node || "-", since(one.since_ms), one.note]))] : null),
       part("details", h("h2", {}, "Details"),
-        h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${reasonOf(cluster.hold)}`),
+        h("p", {}, cluster.master ? `The master is ${cluster.master}.` : "There is no master.", cluster.hold && ` The acting version is held by ${(cluster.holds ?? [cluster.hold]).map(reasonOf).join("; and by ")}`),
         filterField("Find nodes"), memberTable(members)),
     ];
   },

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import timedelta
 from typing import Annotated, TypeAlias
 
 from cyclopts import Parameter
 
 from peerupgrade.api.client import Client
-from peerupgrade.api.structs.status import ClusterRecord
+from peerupgrade.api.structs.status import ClusterRecord, Hold
+from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, NotedReason, Reason, author, option
 from peerupgrade.cli.options.duration import DURATION
 from peerupgrade.cli.options.strategy import warn_of_zones
 from peerupgrade.cli.options.target import DEFAULT, Target, connect
-from peerupgrade.cli.terminal.show import print_staleness, print_table
+from peerupgrade.cli.terminal.show import print_message, print_staleness, print_table
 from peerupgrade.cli.terminal.values import moment, plain
 
 _Period: TypeAlias = Annotated[
@@ -40,34 +42,69 @@ async def hold(
     is over. The command succeeds only once the order is stored so safely that a failover of the
     store cannot lose it.
 
-    A cluster has one hold. A new one replaces an earlier operator's, also if it ends sooner, so
-    look at `peerupgrade status` first.
+    Each operator has a hold of their own, and the version is held until the last one has ended. A
+    new hold replaces only your earlier one, or one with your user name and this reason from another
+    host. The command names the other holds.
 
     Examples:
         peerupgrade hold --reason "month-end closing" --for 2h
     """
     client = connect(target)
     for_s = None if for_ is None else for_.total_seconds()
-    cluster = await client.hold(by=author(by), reason=reason, for_s=for_s)
-    until = cluster.hold.until if cluster.hold is not None else None
-    end = moment(until) if until else "it is released"
+    owner, before = author(by), await client.cluster()
+    cluster = await client.hold(by=owner, reason=reason, for_s=for_s)
+    own = next(reversed(cluster.all_holds), None)  # the newest
+    end = moment(own.until) if own is not None and own.until else "it is released"
     target.print_outcome(
         client, f"the acting version is held at {plain(cluster.acting)} until {end}"
     )
+    _print_changes(before, cluster, owner, [one for one in cluster.all_holds if one != own])
 
 
 @command("release", responds="release")
-async def release(*, reason: NotedReason = "", by: By = None, target: Target = DEFAULT) -> None:
-    """Let the acting version rise again after `peerupgrade hold`, or after an abort.
+async def release(
+    *,
+    owner: Annotated[str, option("End the holds of this operator.", "your own, or else all")] = "",
+    reason: NotedReason = "",
+    by: By = None,
+    target: Target = DEFAULT,
+) -> None:
+    """Let the acting version rise again after `peerupgrade hold`, an abort or a downgrade.
 
-    The command also succeeds once if the hold of an abort has ended by itself.
+    The command ends every hold that you have caused, and names those that remain. If yours has
+    expired or was released within the last day, it ends nothing and succeeds. If you have had none,
+    it ends all holds. It also succeeds once if the hold of an abort has ended by itself.
 
     Examples:
         peerupgrade release
+        peerupgrade release --owner ann@desk --reason "ann is on holiday"
     """
-    client = connect(target)
-    await client.release(by=author(by), reason=reason)
-    target.print_outcome(client, "the hold is released")
+    client, caller = connect(target), author(by)
+    before = await client.cluster()
+    cluster = await client.release(by=caller, reason=reason, owner=owner)
+    is_idle = cluster.holds is not None and cluster.all_holds == before.all_holds != ()
+    nothing = f"the hold of {plain(owner or caller)} has ended already, so nothing is released"
+    target.print_outcome(client, nothing if is_idle else "the hold is released")
+    _print_changes(before, cluster, owner or caller, cluster.all_holds)
+
+
+def _print_changes(
+    before: ClusterRecord, after: ClusterRecord, owner: str, remaining: Iterable[Hold]
+) -> None:
+    """Say whose holds a command has ended besides those of `owner`, and which ones remain."""
+    why = "" if after.holds is not None else ", because this node's peerupgrade keeps only one"
+    for hold in before.all_holds:
+        is_own = f"{hold.by} (".startswith(f"{owner} (")  # a node appends the name of a token
+        if not is_own and hold not in after.all_holds:
+            print_message(f"this has ended the hold of {_described(hold)}{why}")
+    for hold in remaining:
+        end = f"peerupgrade release --owner {shell_word(hold.by)}"
+        print_message(f"the version is still held by {_described(hold)}; to end that: {end}")
+
+
+def _described(hold: Hold) -> str:
+    until = f", until {moment(hold.until)}" if hold.until else ""
+    return f"{plain(hold.by)} ({plain(hold.reason)}{until})"
 
 
 @command("bake end", responds="end_bake")

@@ -263,8 +263,8 @@ def _status_lines(
     yield from _upgrade_lines(cluster, "unfinished" if verdict.stopped else "in progress")
     if upgrade.rollout is not None:
         yield from _rollout_lines(upgrade.rollout, plain(verdict.shown_text), now_ms)
-    if cluster.hold is not None:
-        yield "hold", descriptions.hold_text(cluster.hold, now_ms)
+    for hold in cluster.all_holds:
+        yield "hold", descriptions.hold_text(hold, now_ms)
     for freeze in cluster.freezes:
         yield "freeze", f"{plain(freeze.period)}: {plain(freeze.reason)} ({plain(freeze.by)})"
     yield "members", _members_text(cluster)

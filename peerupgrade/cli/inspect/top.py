@@ -160,8 +160,8 @@ def _cluster_lines(cluster: Cluster) -> Iterator[Text]:
         plain(cluster.master),
         (f"   {plain(cluster.answered_by)} at {moment(cluster.now)[11:]}", _DIM),
     )
-    if cluster.hold is not None:
-        yield _pair("held", descriptions.hold_text(cluster.hold, cluster.now_ms), _BUSY)
+    for hold in cluster.all_holds:
+        yield _pair("held", descriptions.hold_text(hold, cluster.now_ms), _BUSY)
     for collection in cluster.collections or ():
         if collection.to_convert or collection.parked:
             yield _pair(f"data {plain(collection.name)}", descriptions.progress_text(collection))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peerupgrade.core.mastership.lease_exclusion import exclusion_times_ms
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
 from peerupgrade.core.raising.bake import bake_deadlines_ms
 from peerupgrade.core.raising.expected_back import awaited_nodes
@@ -36,9 +37,8 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
     moments.append(witnesses_heard_at_ms(snapshot))
     moments += [node.expected_until_ms for node in awaited_nodes(snapshot, now_ms)]
     moments += exclusion_times_ms(snapshot, since_ms)
-    if record is not None and record.hold is not None:
-        moments.append(record.hold.until_ms)
     if record is not None:
+        moments += [hold.until_ms for hold in holds_of(record)]
         moments += bake_deadlines_ms(snapshot, record, since_ms)
         moments += [freeze.ends_at_ms for freeze in record.freezes]
     if is_formed(snapshot):

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from peerupgrade.base.wording.sentences import explained
 from peerupgrade.core.messages.effects import Emit
 from peerupgrade.core.model.events import EventName
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.record import ClusterRecord
 
 
@@ -25,12 +26,11 @@ def _before_the_switch(before: ClusterRecord, after: ClusterRecord) -> Iterator[
         old = after.upgrade.before
         sentence = f"An upgrade from {old} has begun, because a member has a newer release."
         yield Emit(EventName.UPGRADE_BEGAN, f"from {old}", sentence)
-    if (hold := after.hold) != before.hold:
-        if hold is None:
-            yield Emit(
-                EventName.RELEASED, "", "The hold has ended, so the acting version may rise."
-            )
-        else:
+    earlier, holds = holds_of(before), holds_of(after)
+    if earlier and not holds:
+        yield Emit(EventName.RELEASED, "", "The hold has ended, so the acting version may rise.")
+    for hold in holds:
+        if hold not in earlier:
             sentence = explained(f"{hold.by} holds the acting version", hold.shown_reason)
             yield Emit(EventName.HELD, f"by {hold.by}: {hold.shown_reason}", sentence)
     if after.floor != before.floor and after.is_raising:

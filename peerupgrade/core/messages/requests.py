@@ -13,7 +13,7 @@ from typing import TypeAlias
 import msgspec
 from msgspec import Struct
 
-from peerupgrade.core.model.holds import Freeze
+from peerupgrade.core.model.holds import Freeze, Hold, HoldList
 from peerupgrade.core.model.job_locks import JobPair, Offers
 from peerupgrade.core.model.member import (
     NOTHING_SEEN,
@@ -188,7 +188,10 @@ class Exclude(Struct, frozen=True):
 
 
 class SetHold(Struct, frozen=True):
-    """Hold the acting version, or with the `kind` "pause", pause the conversion of shared data."""
+    """Hold the acting version, or with the `kind` "pause", pause the conversion of shared data.
+
+    The store replaces whatever was set before. So a node turns a hold into `SetHolds`.
+    """
 
     by: str
     reason: str
@@ -197,11 +200,32 @@ class SetHold(Struct, frozen=True):
 
 
 class ReleaseHold(Struct, frozen=True):
-    """End an operator's hold or, with `kind` "pause", a pause of the conversion."""
+    """End holds or, with `kind` "pause", a pause of the conversion.
+
+    The store ends all holds. So a node turns this into `SetHolds`, which ends those of `owner`, by
+    default of `by`.
+    """
 
     by: str
     reason: str = ""
     kind: str = "hold"
+    owner: str = ""
+
+
+class SetHolds(Struct, frozen=True):
+    """Replace the holds of the acting version, if the record still has this `revision`."""
+
+    revision: int
+    hold: Hold | None
+    hold_list: HoldList | None
+    kind: str
+    by: str
+    reason: str
+
+    @classmethod
+    def of(cls, changed: ClusterRecord, kind: str, by: str, reason: str) -> SetHolds:
+        """Return the request that stores the holds of a changed record."""
+        return cls(changed.revision, changed.hold, changed.hold_list, kind, by, reason)
 
 
 class SetRollout(Struct, frozen=True):
@@ -464,6 +488,7 @@ ControlRequest: TypeAlias = (
     | Exclude
     | SetHold
     | ReleaseHold
+    | SetHolds
     | SetRollout
     | SetDowngrade
     | SetFreezes
@@ -660,6 +685,7 @@ class Resolve(Struct, frozen=True):
 OperatorRequest: TypeAlias = (
     SetHold
     | ReleaseHold
+    | SetHolds
     | SetRollout
     | SetDowngrade
     | SetFreezes

@@ -25,6 +25,24 @@ class Hold(Struct, frozen=True):
         """The reason without the advice that is stored only for older masters."""
         return self.reason.removesuffix(OLD_ABORT_ADVICE)
 
+    def has_expired(self, now_ms: int) -> bool:
+        """True if the hold has an end, and that time on the store's clock has come."""
+        return 0 < self.until_ms <= now_ms
+
+
+class EndedHold(Struct, frozen=True):
+    """The owner of a hold of the acting version that has ended, and when it has."""
+
+    by: str
+    at_ms: int
+
+
+class HoldList(Struct, frozen=True):
+    """The holds of the acting version, and the latest that have ended; see `holders`."""
+
+    holds: tuple[Hold, ...] = ()
+    ended: tuple[EndedHold, ...] = ()
+
 
 class Freeze(Struct, frozen=True):
     """A period in which no rollout takes a node down, and the acting version does not rise.

@@ -114,3 +114,16 @@ def read_downgraded(reason: str) -> str | None:
     """Return the version that the reason of a downgrade's hold names; None for any other reason."""
     matched = _DOWNGRADED.match(reason)
     return matched[1] if matched else None
+
+
+_GIVEN_UP = " has ended before any node had "
+
+
+def given_up_note(title: str, version: str) -> str:
+    """Return the reason to store in the hold of a downgrade that has installed nothing."""
+    return f"{title}{_GIVEN_UP}{version}"
+
+
+def is_given_up_note(reason: str) -> bool:
+    """True for the reason of such a hold."""
+    return _GIVEN_UP in reason

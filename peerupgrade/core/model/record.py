@@ -15,18 +15,16 @@ from typing import TYPE_CHECKING, Annotated, TypeGuard
 from msgspec import Struct
 
 from peerupgrade.core.model import levels
-from peerupgrade.core.model.holds import Freeze, Hold
+from peerupgrade.core.model.holds import Freeze, Hold, HoldList
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.levels import LOWEST_LEVEL
 from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.migration_notes import MigrationNote, NoteState
-from peerupgrade.core.model.notes import read_aborted
 from peerupgrade.core.model.old_names import OldClusterRecord
 from peerupgrade.core.model.partitions import Layout
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
-from peerupgrade.core.model.schemes import PEP440, parse_scheme
+from peerupgrade.core.model.schemes import PEP440
 from peerupgrade.core.model.versions import Version
-from peerupgrade.errors import ConfigError
 
 EPOCHS_BEGIN_MS = 1_700_000_000_000  # before the first cluster was created
 
@@ -217,7 +215,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     settled_revision: int = 0  # equals raised_revision once every member has confirmed
     floor_at_ms: int = 0
     raised_at_ms: int = 0
-    hold: Hold | None = None
+    hold: Hold | None = None  # the summary of the holds; rules ask `holders` instead
     pause: Hold | None = None  # a pause of the conversion of shared data
     upgrade: UpgradeInProgress | None = None
     completion: CompletedUpgrade | None = None
@@ -264,6 +262,7 @@ class ClusterRecord(OldClusterRecord, frozen=True):
     first_migrated_from: Annotated[Version | None, levels.ANY] = None
     # When a master has last moved the waits, because the store's clock had stepped forward (R96).
     stepped_at_ms: Annotated[int, levels.ANY] = 0
+    hold_list: Annotated[HoldList | None, levels.ANY] = None
 
     @property
     def open_notes(self) -> list[MigrationNote]:
@@ -501,15 +500,3 @@ def is_ahead(persisted: ClusterRecord, store: ClusterRecord) -> bool:
     """
     is_later = persisted.revision > store.revision or persisted.epoch > store.epoch
     return is_later or persisted.acting_order > store.acting_order
-
-
-def held_release(record: ClusterRecord) -> Version | None:
-    """Return the release that the hold of an abort is for; None if there is no such hold."""
-    hold = record.hold
-    if hold is not None and hold.release is not None:
-        return hold.release
-    named = None if hold is None else read_aborted(hold.reason)
-    try:
-        return None if named is None else parse_scheme(record.scheme).parse(named)
-    except ConfigError:
-        return None

@@ -303,6 +303,7 @@ class Rollout(Struct, frozen=True, dict=True):  # `dict` for its cached properti
     others_coped: Annotated[bool | None, levels.ANY] = None
     converts_back: Annotated[bool, levels.ANY] = False
     prepare_waived: Annotated[tuple[str, ...], levels.ANY] = ()
+    aborted_by: Annotated[str, levels.ANY] = ""  # who owns the hold that the abort may cause
 
     @cached_property
     def kind(self) -> RolloutKind:
@@ -454,6 +455,7 @@ class EndedRollout(Struct, frozen=True):
     others_coped: Annotated[bool | None, levels.ANY] = None
     unprepared: Annotated[tuple[str, ...], levels.ANY] = ()
     by: Annotated[str, levels.ANY] = ""
+    aborted_by: Annotated[str, levels.ANY] = ""
 
     @property
     def kind(self) -> RolloutKind:

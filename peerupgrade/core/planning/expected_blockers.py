@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from peerupgrade.core.admission import decide_admission
 from peerupgrade.core.data.readers import unreadable_by_release
 from peerupgrade.core.explain.why import explain, find_blockers, offered
-from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed, held_release
+from peerupgrade.core.model.holders import holds_of, is_of_abort
+from peerupgrade.core.model.record import ClusterRecord, FormedRecord, has_formed
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot, has_rollout, is_formed
@@ -21,7 +22,7 @@ from peerupgrade.core.planning.dry_run import dry_run
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.blockers import raise_blockers
 from peerupgrade.core.reasons import data_reasons, rollout_reasons
-from peerupgrade.core.reasons.cluster_reasons import bake_time, frozen, hold
+from peerupgrade.core.reasons.cluster_reasons import bake_time, frozen, hold, is_blocker_of
 from peerupgrade.core.reasons.codes import Blocker, Code, Trait
 from peerupgrade.core.reasons.member_reasons import (
     lowest_supported,
@@ -202,10 +203,11 @@ def _is_superseded(snapshot: Snapshot, version: Version, blocker: Blocker) -> bo
     if not is_formed(snapshot):
         return False
     record, member = snapshot.record, snapshot.members.get(blocker.subject)
+    of_abort = filter(is_of_abort, holds_of(record))
     return {
         older_version.code: bool(blocker.subject),
         bake_time.code: True,
-        hold.code: held_release(record) is not None,
+        hold.code: any(is_blocker_of(held, blocker) for held in of_abort),
         data_reasons.before_step.code: version != record.floor,
         data_reasons.migration.code: version != record.acting,
         data_reasons.format_missing.code: not unreadable_by_release(snapshot, version),

@@ -13,6 +13,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from peerupgrade.core.data.readers import unreadable_by_release
+from peerupgrade.core.model.holders import holds_of, is_of_abort
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import has_formed
 from peerupgrade.core.model.rollout_kinds import RolloutPhase
@@ -144,6 +145,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         for member in snapshot.members.values()
         if not takes_part(member) and not member.installed.satisfies(version)
     ]
+    holds = sorted(holds_of(record) if record else (), key=is_of_abort)  # that of an abort may end
     upgraded = () if is_rollback else [node.member for node in order]
     return Plan(
         version=version,
@@ -160,7 +162,7 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
         done=tuple(done),
         skipped=skipped,
         zones=capacity.zone_summaries(nodes, groups, budget),
-        hold=record.hold if record and any(one.code is hold.code for one in found) else None,
+        hold=holds[0] if any(one.code is hold.code for one in found) else None,
         steps=migrations.planned_hooks(snapshot, version),
         conversions=migrations.planned_conversions(snapshot, request),
         current_blockers=tuple(request.current_blockers),

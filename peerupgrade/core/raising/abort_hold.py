@@ -13,10 +13,16 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_rejected_release
+from peerupgrade.core.model.holders import (
+    held_release,
+    is_of_abort,
+    with_own_hold,
+    without_holds,
+)
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.notes import abort_note
-from peerupgrade.core.model.record import ClusterRecord, held_release
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.snapshot import FormedSnapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.blockers import raise_target
@@ -27,9 +33,9 @@ def abort_hold(release: Version, by: str, now_ms: int) -> Hold:
     return Hold(by, abort_note(release.text), now_ms, release=release)
 
 
-def without_abort_hold(record: ClusterRecord) -> ClusterRecord:
+def without_abort_hold(record: ClusterRecord, now_ms: int) -> ClusterRecord:
     """Return the record after the hold of an abort has ended by itself."""
-    return replace(record, hold=None, hold_lapsed=True)
+    return replace(without_holds(record, is_of_abort, now_ms), hold_lapsed=True)
 
 
 def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
@@ -49,20 +55,16 @@ def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
         if held is None and not last.was_held:
             return record
         # No rejected release is next any longer. If the hold stayed, it would block a good release.
-        ended = without_abort_hold(record) if held else record  # mutant: R46 ends
+        ended = without_abort_hold(record, now_ms) if held else record  # mutant: R46 ends
         return replace(ended, rollout_end=replace(last, was_held=False))
     # If `was_held` is set and the hold is gone, an operator has ended it, and that decision stands.
     is_due = target > record.acting and is_rejected_release(record, target) and not last.was_held
-    if (
-        not is_due
-        or (record.hold and record.hold.until_ms)
-        or _was_installed_by_hand(snapshot, target)
-    ):
-        return record
     # An abort sets a hold only if a raise is ahead at that moment. This hold covers the case that
     # the last node with an older release leaves afterwards.
-    hold = record.hold or abort_hold(target, record.master, now_ms)  # mutant: R46 later
-    return replace(record, hold=hold, rollout_end=replace(last, was_held=True))
+    if not is_due or _was_installed_by_hand(snapshot, target):  # mutant: R46 later
+        return record
+    hold = abort_hold(target, last.aborted_by or record.master, now_ms)
+    return replace(with_own_hold(record, hold), rollout_end=replace(last, was_held=True))
 
 
 def _expected_release(member: Member) -> Version:

@@ -36,6 +36,7 @@ from peerupgrade.core.data.migration_tracking import due_notes, with_data_versio
 from peerupgrade.core.data.migrations import owed_notes
 from peerupgrade.core.data.progress import with_announced_hooks
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.holders import holds_of, without_holds
 from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.migration_notes import NoteState
 from peerupgrade.core.model.names import NAMES_IN_HISTORY_MAX, join_names
@@ -65,7 +66,6 @@ from peerupgrade.core.raising.blockers import (
     forming_blockers,
     has_settled,
     highest_installed,
-    hold_ended,
     is_raise_blocked,
     lowest_installed,
     raise_holds,
@@ -278,8 +278,9 @@ def _follow_clock(
     # After a step back, every wait would otherwise last longer by the size of the step (R95).
     if pulled_back := after_step_back(record, now_ms):  # mutant: R95 record
         return Decision(DecisionKind.CLOCK_STEPPED, pulled_back, "back")
-    if hold_ended(record, now_ms):
-        return Decision(DecisionKind.HOLD_ENDED, replace(record, hold=None))
+    if any(hold.has_expired(now_ms) for hold in holds_of(record)):
+        ended = without_holds(record, lambda hold: hold.has_expired(now_ms), now_ms)
+        return Decision(DecisionKind.HOLD_ENDED, ended)
     return None
 
 

@@ -25,6 +25,7 @@ from peerupgrade.core.data.progress import (
     hook_progress,
 )
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.names import join_names
@@ -360,8 +361,9 @@ def raise_holds(record: ClusterRecord, now_ms: int) -> Iterator[Blocker]:
     That is an operator's hold, a freeze, or a rollout. For any of these, the master also withdraws
     a raise that has already begun.
     """
-    if record.hold is not None and not hold_ended(record, now_ms):
-        yield cluster.hold(record)
+    for hold in holds_of(record):
+        if not hold.has_expired(now_ms):
+            yield cluster.hold(record, hold, now_ms)
     freeze = record.freeze_at(now_ms)
     # A freeze stops every raise, except for the return from a downgrade that a program has refused.
     # That return only undoes a change.
@@ -581,11 +583,6 @@ def hook_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     return data.hooks_paused(blockers, record) if record.is_job_paused else blockers
 
 
-def hold_ended(record: ClusterRecord, now_ms: int) -> bool:
-    """True if an operator's order to keep the acting version from rising has expired."""
-    return record.hold is not None and 0 < record.hold.until_ms <= now_ms
-
-
 def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     """Return what prevents a new cluster from choosing its first acting version."""
     record = snapshot.record
@@ -709,7 +706,7 @@ def _back_conversion_blockers(snapshot: FormedSnapshot, now_ms: int) -> list[Blo
     master = snapshot.members.get(record.master)
     if master is not None and master.reversible is None:
         found = [data.master_too_old(record), *found]
-    found = [data.converting_back(blocker, record) for blocker in found]
+    found = [data.converting_back(blocker, record, snapshot.now_ms) for blocker in found]
     return found + hook_blockers(snapshot, now_ms) + settle_blockers(snapshot)
 
 
@@ -739,7 +736,7 @@ def all_blockers(
     # While a conversion is due, its own blockers include those of the partitions.
     if record.is_settled and record.data == record.acting:
         hooks += repartition_blockers(snapshot) or partition_blockers(snapshot)
-    if not unfinished and record.hold is None:
+    if not unfinished and not holds_of(record):
         # A member that joined after the raise had settled may not have confirmed yet.
         others = settle_blockers(snapshot) + program_blockers(snapshot)
         return hooks + _data_blockers(snapshot, record, now_ms) + others

@@ -20,6 +20,7 @@ from functools import partial
 from msgspec import Struct
 
 from peerupgrade.core.model import groups
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.service import is_unhealthy
 from peerupgrade.core.model.snapshot import FormedSnapshot
@@ -188,7 +189,7 @@ def _cluster_halt(snapshot: FormedSnapshot) -> Wait | None:
     if record.downgrade is not None or record.downgraded_from is not None:
         return Wait("a downgrade is in progress")
     # A hold keeps a rollback possible, and a contraction would end that.
-    if record.hold is not None:  # mutant: halt hold
+    if holds_of(record):  # mutant: halt hold
         return Wait("the acting version is held")
     # A pause stops conversions and migrations, and a contraction changes data just as they do.
     if record.pause is not None:  # mutant: halt pause

@@ -41,6 +41,7 @@ from peerupgrade.core.data.progress import due_hooks, format_version, has_comman
 from peerupgrade.core.data.readers import stored_documents
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.holders import with_own_hold
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import MembershipState
@@ -430,13 +431,14 @@ def lower_acting(
         downgrade=None,
         downgrades=record.downgrades + 1,
         downgraded_from=record.acting,
-        hold=Hold(requested.by, downgrade_note(record.acting.text, requested.reason), now_ms),
     )
     rollout = requested.rollout or record.rollout
     if rollout is None:
-        return lowered
-    hold = record.hold or (None if has_nodes else abort_hold(record.acting, requested.by, now_ms))
-    return replace(lowered, hold=hold, rollout=replace(rollout, lowers_later=False))
+        reason = downgrade_note(record.acting.text, requested.reason)
+        return with_own_hold(lowered, Hold(requested.by, reason, now_ms))
+    if not has_nodes:
+        lowered = with_own_hold(lowered, abort_hold(record.acting, requested.by, now_ms))
+    return replace(lowered, rollout=replace(rollout, lowers_later=False))
 
 
 def refuse_downgrade(record: ClusterRecord, why: str, now_ms: int) -> ClusterRecord:

@@ -12,6 +12,7 @@ from typing import TypeAlias, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.model.holders import holds_of, with_moved_holds
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
@@ -86,7 +87,7 @@ def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
     yield from (wait.began_at_ms for wait in (record.level_bake, record.probation) if wait)
     yield from (began_ms for _, began_ms in (record.bake.starts if record.bake else ()))
     yield from (bake.renewed_at_ms for bake in record.schema_bakes)
-    yield from (hold.at_ms for hold in (record.hold, record.pause) if hold)
+    yield from (hold.at_ms for hold in (*holds_of(record), record.pause) if hold)
     if (rollout := record.rollout) is not None:
         yield from (rollout.started_at_ms, rollout.turn_ended_at_ms)
         yield from (order.at_ms for order in (rollout.pause, *rollout.turns[-1:]) if order)
@@ -95,8 +96,7 @@ def _beginnings_ms(record: ClusterRecord) -> Iterator[int]:
 def _with_moved_waits(record: ClusterRecord, move: _Move) -> ClusterRecord:
     times = ("began_at_ms", "renewed_at_ms")
     return replace(
-        record,
-        hold=record.hold and _moved_hold(record.hold, move),
+        with_moved_holds(record, lambda hold: _moved_hold(hold, move)),
         rollout=record.rollout and _moved_rollout(record.rollout, move),
         probation=_moved(record.probation, move, "began_at_ms"),
         bake=record.bake and _moved_bake(record.bake, move),

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
+from peerupgrade.base.wording.quoting import shell_word
 from peerupgrade.base.wording.sentences import counted
-from peerupgrade.core.model.holds import Freeze
+from peerupgrade.core.model.holders import holds_of, is_of_abort, recent_owners
+from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Member
-from peerupgrade.core.model.record import Bake, ClusterRecord, held_release
+from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.service import failure_text
 from peerupgrade.core.model.snapshot import RefusedCommit, Snapshot
@@ -18,6 +20,7 @@ from peerupgrade.core.model.ways import (
     ROLL_OUT_FIX,
     Act,
     If,
+    Way,
     Ways,
     fix,
     install,
@@ -31,14 +34,33 @@ _SETBACKS_MAX = 3  # a bake time that has started over so often needs an operato
 
 
 @reason("`peerupgrade release`", Trait.EXPECTED)
-def hold(record: ClusterRecord) -> Blocker:
-    """An operator holds the acting version."""
-    held, release = record.hold, held_release(record)
-    assert held is not None
-    evidence = f"{held.by} holds the acting version: {held.shown_reason}"
-    way_on = run(Act.RELEASE)
-    ways = (ROLL_BACK, ROLL_OUT_FIX, way_on.only(If.TRUSTED)) if release else (way_on,)
-    return Blocker(hold.code, "", held.at_ms, evidence, ways)
+def hold(record: ClusterRecord, held: Hold, now_ms: int) -> Blocker:
+    """An operator, an abort or a downgrade holds the acting version."""
+    release = release_remedy(record, [held], now_ms)
+    ways = (ROLL_BACK, ROLL_OUT_FIX, release.only(If.TRUSTED)) if is_of_abort(held) else (release,)
+    return Blocker(hold.code, "", held.at_ms, _hold_evidence(held), ways)
+
+
+def is_blocker_of(held: Hold, blocker: Blocker) -> bool:
+    """True if a blocker stands for this one of the holds."""
+    return blocker.code is hold.code and blocker.evidence == _hold_evidence(held)
+
+
+def _hold_evidence(held: Hold) -> str:
+    return f"{held.by} holds the acting version: {held.shown_reason}"
+
+
+def release_remedy(record: ClusterRecord, holds: Iterable[Hold], now_ms: int) -> Way:
+    """Return the commands that end these holds, whoever runs them.
+
+    A plain `release` does that only if nobody else has a hold, or has recently had one.
+    """
+    owners = list(dict.fromkeys(held.by for held in holds))
+    everyone = {*(held.by for held in holds_of(record)), *recent_owners(record, now_ms)}
+    if len(everyone) == 1:
+        return run(Act.RELEASE)
+    first, *others = (run(Act.RELEASE, "--owner", shell_word(owner)) for owner in owners)
+    return first.before(*others)
 
 
 @reason("Wait, or `peerupgrade freeze remove`.", Trait.EXPECTED)

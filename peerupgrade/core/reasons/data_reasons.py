@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from peerupgrade.base.wording.quoting import shell_arguments
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import CollectionProgress, HookProgress
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.hooks import HookPhase, HookState
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.partitions import CLUSTER_SLOTS
@@ -29,6 +30,7 @@ from peerupgrade.core.model.ways import (
     start,
     wait,
 )
+from peerupgrade.core.reasons.cluster_reasons import release_remedy
 from peerupgrade.core.reasons.codes import Blocker, Trait, reason
 from peerupgrade.core.refusals import format_message
 
@@ -60,11 +62,12 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
     )
 
 
-def converting_back(blocker: Blocker, record: ClusterRecord) -> Blocker:
+def converting_back(blocker: Blocker, record: ClusterRecord, now_ms: int) -> Blocker:
     """Return a blocker of a conversion, adapted to records that are converted back."""
     if record.downgraded_from is None:
         return blocker.noting("a server has lost writes since the records were converted back")
-    abort = run(Act.ABORT) if record.rollout else run(Act.RELEASE) if record.hold else None
+    abort, holds = run(Act.ABORT) if record.rollout else None, holds_of(record)
+    abort = abort or (release_remedy(record, holds, now_ms) if holds else None)
     ways = (abort.to(f"return to {record.downgraded_from}"),) if abort else ()
     noted = blocker.noting(f"{record.acting} may serve once all records are converted back")
     return replace(noted, ways=(*blocker.ways, *ways))

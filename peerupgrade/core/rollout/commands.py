@@ -24,6 +24,7 @@ from peerupgrade.core.messages.requests import (
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.good_release import good_release, is_too_late
 from peerupgrade.core.model.history import HistoryKind
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names
@@ -65,6 +66,7 @@ from peerupgrade.core.raising.freezes import ChangeFreezes, change_freezes
 from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
 from peerupgrade.core.raising.undisturbed import blamed_members
+from peerupgrade.core.reasons.cluster_reasons import release_remedy
 from peerupgrade.core.reasons.rollout_reasons import (
     abort_or_roll_back,
     in_progress,
@@ -299,8 +301,9 @@ def _roll_back_ended(
     last, start = record.rollout_end, run(Act.ROLL_OUT, A_WORKING_RELEASE).to("begin one")
     if last is None or not isinstance(command, AbortRollout) or not command.rollback:
         ways = (*_rollback_remedies(snapshot), start)
-        if record.converting_back_from is not None and record.hold is not None:
-            ways = (run(Act.RELEASE).to("stop converting the records back"),)
+        if record.converting_back_from is not None and (holds := holds_of(record)):
+            release = release_remedy(record, holds, snapshot.now_ms)
+            ways = (release.to("stop converting the records back"),)
         raise Refusal("no rollout is under way", Rule.NO_ROLLOUT, *ways)
     check_obstacles(requested_obstacles(record))
     rollback = reopened_rollback(snapshot, command.by, command.reason)
@@ -558,7 +561,7 @@ def _abort(
         _check_not_too_late(snapshot, back)
         if back == with_last_good(snapshot, rollout):
             raise _already_rolling_back(snapshot, rollout)
-        return back, HistoryKind.ROLLED_BACK
+        return replace(back, aborted_by=command.by), HistoryKind.ROLLED_BACK
     match rollout.phase:
         case RolloutPhase.ROLLING_BACK:
             # An abort would end the rollback halfway, and leave some nodes with the bad release.
@@ -570,6 +573,7 @@ def _abort(
             pass
     turns = tuple(abandon_turn(turn, now=command.now) for turn in rollout.turns)
     ended = replace(rollout, turns=turns, preparing=(), pause=None, aborted=True)
+    ended = replace(ended, aborted_by=rollout.aborted_by or command.by)
     return ended, HistoryKind.ROLLOUT_ABORTED
 
 

@@ -156,6 +156,7 @@ def as_rollback(snapshot: Snapshot, command: StartDowngrade) -> Rollout | None:
             return None
     elif rollout.kind.can_be_rolled_back:
         back = roll_back_all(snapshot, rollout, now=command.now)
+        back = replace(back, aborted_by=command.by)
     else:
         return None
     good = good_release(record, back)

@@ -8,10 +8,12 @@ from msgspec.structs import replace
 
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import good_release, release_to_restore
+from peerupgrade.core.model.holders import held_release, with_own_hold
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import StoppedNode
 from peerupgrade.core.model.names import sort_naturally
-from peerupgrade.core.model.record import ClusterRecord, Downgrade, held_release
+from peerupgrade.core.model.notes import given_up_note
+from peerupgrade.core.model.record import ClusterRecord, Downgrade
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot
@@ -209,12 +211,13 @@ def _end(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decision:
         end = replace(end, given_up=rejected_after(snapshot, rollout))
         end = replace(end, unprepared=restored_unprepared(snapshot))
         if end.has_succeeded and held_release(record) == rollout.version:
-            record = without_abort_hold(record)
+            record = without_abort_hold(record, now_ms)
     hold = _due_hold(snapshot, rollout, now_ms)
     # The rollout has kept the acting version from rising. Without a hold in its place, the version
-    # would rise the moment that the rollout ends. An existing hold is not overwritten.
-    if hold is not None and record.hold is None:  # mutant: R41 end
-        record, end = replace(record, hold=hold), replace(end, was_held=bool(end.given_up))
+    # would rise the moment that the rollout ends, or that somebody else's hold does.
+    if hold is not None:  # mutant: R41 end
+        record = with_own_hold(record, hold)
+        end = replace(end, was_held=bool(end.given_up))
     skipped = f", without {for_history(rollout.skipped)}" if rollout.skipped else ""
     how = f"{_goal(rollout)}{skipped}, {outcome(end)}"
     # A task is kept apart, because the last upgrade can still be rolled back after it.
@@ -238,14 +241,14 @@ def _due_hold(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Hold |
             # mutant: R89 hold
             is_half_done = is_switch_refused(snapshot) or snapshot.record.converting_back_from
             if would_rise and not is_half_done:
-                never = f"{rollout.title} has ended before any node had {rollout.version}"
-                return Hold(rollout.by, never, now_ms)
+                never = given_up_note(rollout.title, rollout.version.text)
+                return Hold(rollout.aborted_by or rollout.by, never, now_ms)
             return None
         case RolloutKind.UPGRADE:
             # A raise cannot be undone, and the abort has ended the checks and the bake time.
             is_aborted = rollout.phase is RolloutPhase.ABORTED  # mutant: R46 abort
             if is_aborted and changed_members(snapshot, rollout) and may_have_raise_ahead(snapshot):
-                return abort_hold(rollout.version, rollout.by, now_ms)
+                return abort_hold(rollout.version, rollout.aborted_by or rollout.by, now_ms)
             return None
         case RolloutKind.PREPARATION | RolloutKind.RESTART | RolloutKind.TASK:
             return None

@@ -35,6 +35,7 @@ _Reads: TypeAlias = (
 _Promise: TypeAlias = (
     requests.SetHold
     | requests.ReleaseHold
+    | requests.SetHolds
     | requests.SetRollout
     | requests.SetDowngrade
     | requests.SetFreezes

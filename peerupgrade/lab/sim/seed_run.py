@@ -36,6 +36,7 @@ from peerupgrade.lab.sim.releases.by_hand import ByHand
 from peerupgrade.lab.sim.releases.hearsay import Hearsay
 from peerupgrade.lab.sim.releases.scenario import ScenarioRun, draw_scenario
 from peerupgrade.lab.sim.releases.series import Series
+from peerupgrade.lab.sim.releases.team import Team
 from peerupgrade.lab.sim.releases.unattended import Unattended
 from peerupgrade.lab.sim.seed_plan import (
     START,
@@ -125,6 +126,7 @@ _WITHOUT_REPLAY: dict[str, Callable[..., Story]] = {
     "programs": several_programs.draw_story,
     "clock": ClockSteps,
     "hearsay": Hearsay,
+    "team": Team,
 }
 
 

@@ -39,6 +39,7 @@ def outcome(request: requests.Request, reply: Reply) -> str:
         case (
             requests.SetHold()
             | requests.ReleaseHold()
+            | requests.SetHolds()
             | requests.Exclude()
             | requests.TakeSlot()
             | requests.ReturnSlot(),

@@ -17,6 +17,7 @@ from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.messages.inputs import ContractionWaits
 from peerupgrade.core.messages.replies import SnapshotRead
 from peerupgrade.core.messages.requests import ReadSnapshot
+from peerupgrade.core.model.holders import holds_of
 from peerupgrade.core.model.snapshot import is_formed
 from peerupgrade.core.raising.bake import GRACE_MS
 from peerupgrade.core.raising.contractions import ContractionLimits, Wait, contraction_limits
@@ -56,7 +57,7 @@ class CatchingUp:
         if record is None:
             return None
         bakes = [(bake.began_at_ms, bake.ended_at_ms) for bake in record.schema_bakes]
-        return record.era, record.data, record.hold, record.pause, record.freezes, bakes
+        return record.era, record.data, holds_of(record), record.pause, record.freezes, bakes
 
     def _differs_from(self, situation: object) -> bool:
         return self._situation() != situation

@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -39,7 +40,9 @@ from peerupgrade.core.messages.requests import (
     Exclude,
     OperatorRequest,
     ReadSnapshot,
+    ReleaseHold,
     Resolve,
+    SetHold,
     TakeSlot,
 )
 from peerupgrade.core.model.migration_notes import Migration
@@ -50,6 +53,7 @@ from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible, latest_
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.node import NodeCore
+from peerupgrade.core.raising.hold_orders import change_holds
 from peerupgrade.core.raising.migration_orders import MigrationOrder, order_migration
 from peerupgrade.core.reasons import node_reasons, rollout_reasons
 from peerupgrade.core.reasons.codes import Blocker
@@ -80,6 +84,8 @@ from peerupgrade.runtime.operators.store_copy import StoreCopy
 from peerupgrade.runtime.program.application import Application
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.version_reader import VersionReader
+
+_Command: TypeAlias = OperatorCommand | MigrationOrder | SetHold | ReleaseHold
 
 _REPORT_ROUND_TRIPS = 3  # a report waits for the store as long as this many replies may take
 _REPORT_INTERVAL_S = 1.0
@@ -469,9 +475,11 @@ class Operations:
             RefusedError: A rule forbids the request.
             UnavailableError: The store did not answer; the change may have been made.
         """
+        if isinstance(request, SetHold | ReleaseHold) and request.kind == "hold":
+            return await self.run_command(request)  # it depends on the holds of others
         return self._accepted(request, await self.ports.store.call(request))
 
-    async def run_command(self, command: OperatorCommand | MigrationOrder) -> replies.Reply:
+    async def run_command(self, command: _Command) -> replies.Reply:
         """Carry out an operator's command, such as to start, pause or abort an upgrade.
 
         Return the store's reply, which has the cluster's state after the change.
@@ -482,19 +490,19 @@ class Operations:
             UnavailableError: The store did not answer; the change may have been made.
         """
         for _ in range(_COMMAND_ATTEMPTS):  # the master may change the record at the same time
-            request = await self._request_for(command)
+            snapshot = await self._snapshot(all_hooks=isinstance(command, MigrationOrder))
+            request = _request_for(snapshot, command)
+            if request is None:
+                return replies.Done(replies.View(snapshot.record, snapshot.identity))
             reply = await self.ports.store.call(request)
             if not isinstance(reply, replies.Conflict):
                 return self._accepted(request, reply)
         raise RefusedError("the cluster record keeps changing", rule=Rule.BUSY, hint="try again")
 
-    async def _request_for(self, command: OperatorCommand | MigrationOrder) -> OperatorRequest:
-        if isinstance(command, MigrationOrder):
-            return order_migration(await self._snapshot(all_hooks=True), command)
-        return carry_out(await self._snapshot(), command)
-
     async def _snapshot(self, *, calls_roll: bool = False, all_hooks: bool = False) -> Snapshot:
         reply = await self.ports.store.call(ReadSnapshot(calls_roll, all_hooks))
+        if isinstance(reply, replies.Failed) and reply.refused:
+            raise UnavailableError(reply.reason, hint=reply.hint)
         if not isinstance(reply, replies.SnapshotRead):
             raise UnavailableError("the store does not answer", hint="try again later")
         return reply.snapshot
@@ -623,6 +631,15 @@ class Operations:
                 f" or serves no API, rehearse with --store URL --cluster {self.cluster} instead"
             )
         return RefusedError(f"node {self._name!r} {reason}", rule=Rule.NO_CODECS, hint=hint)
+
+
+def _request_for(snapshot: Snapshot, command: _Command) -> OperatorRequest | None:
+    """Return the request that carries out a command, or None if the record needs no change."""
+    if isinstance(command, SetHold | ReleaseHold):
+        return change_holds(snapshot, command)
+    if isinstance(command, MigrationOrder):
+        return order_migration(snapshot, command)
+    return carry_out(snapshot, command)
 
 
 def _with_record(snapshot: Snapshot | None, record: ClusterRecord | None) -> Snapshot | None:

@@ -1,5 +1,5 @@
--- command: starts or changes a rollout, requests a downgrade or a repartition, changes the freezes,
--- or ends the bake time.
+-- command: starts or changes a rollout, requests a downgrade or a repartition, changes the holds or the
+-- freezes, or ends the bake time.
 --
 -- Refuses if the record has changed since the operator's decision (R2).
 if not record or record.identity ~= identity then
@@ -12,6 +12,9 @@ write({
   revision = text(record.revision + 1),
   rollout = request.rollout,
   downgrade = request.downgrade,
+  hold = request.hold,
+  hold_list = request.hold_list,
+  hold_lapsed = request.hold and '',
   freezes = request.freezes,
   bake = request.bake,
   level_bake = request.level_bake,

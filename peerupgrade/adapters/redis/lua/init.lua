@@ -5,6 +5,7 @@ if not record or (record.acting == '' and record.identity ~= identity) then
   local new = request.record
   new.created_at_ms = text(now_ms)
   new.hold = record and record.hold or ''
+  new.hold_list = record and record.hold_list or ''
   new.identity = identity
   remove_all_members()
   redis.call('HINCRBY', RECORD, '_members_revision', 1)

@@ -8,6 +8,7 @@ remedy can be carried out at all.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise, takewhile
@@ -41,6 +42,7 @@ from peerupgrade.core.model.ways import (
     run,
     start,
 )
+from peerupgrade.core.raising.hold_orders import change_holds
 from peerupgrade.core.raising.migration_orders import MigrationOrder, order_migration
 from peerupgrade.core.reasons.node_reasons import no_master, store_unreachable
 from peerupgrade.core.refusals import refusal_error
@@ -82,6 +84,7 @@ class Operator:
 
     world: World
     is_patient: bool = False
+    name: str = _BY
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -339,6 +342,11 @@ class Operator:
         """Give a command, and raise its refusal."""
         self._ask(carry_out(self.state(), command))
 
+    def change_holds(self, order: requests.SetHold | requests.ReleaseHold) -> None:
+        """Run `hold` or `release`, and raise its refusal."""
+        if request := change_holds(self.state(), order):
+            self._ask(request)
+
     def _do(self, way: Way) -> None:
         world, record = self.world, self.world.store.state.record
         if way.words:
@@ -348,6 +356,11 @@ class Operator:
         elif way.act == Act.SKIP and len(way.nodes) > 1:
             for name in way.nodes:
                 self._do(run(Act.SKIP, *way.arguments, node=name))
+        elif way.act == Act.HOLD:
+            self.change_holds(requests.SetHold(self.name, "checking"))
+        elif way.act == Act.RELEASE:
+            _, owner = shlex.split(" ".join(way.arguments)) or ("", "")
+            self.change_holds(requests.ReleaseHold(self.name, owner=owner))
         elif way.act == Act.RESIGN:
             for machine in self._machines(way):
                 world.feed(machine, inputs.Resign())
@@ -398,8 +411,6 @@ class Operator:
             order = MigrationOrder(migration, way.act == Act.SKIP_MIGRATION, _BY)
             return [order_migration(self.state(all_hooks=True), order)]
         known: dict[str, requests.Request] = {
-            Act.HOLD: requests.SetHold(_BY, "checking"),
-            Act.RELEASE: requests.ReleaseHold(_BY),
             Act.RESUME_DATA: requests.ReleaseHold(_BY, kind="pause"),
             Act.RETRY_DATA: requests.Resolve(COLLECTION, "", "retry", _BY),
         }

@@ -283,7 +283,7 @@ class Checker:
                 self._claimed(world, store, epoch, token)
             case requests.SaveHook(), _ if is_current:
                 self.hooks.observe(store, request, reply)
-            case requests.SetHold() | requests.ReleaseHold(), _:
+            case requests.SetHold() | requests.ReleaseHold() | requests.SetHolds(), _:
                 self.holds.observe(store, request, reply)
             case requests.Report(
                 health=Health(state=HealthState.UNHEALTHY, required=required)

@@ -247,6 +247,16 @@ INVARIANTS: Mapping[str, str] = {
         "A rollback ends with the newer code on a host that should have prepared, or without saying"
         " that it has skipped that step."
     ),
+    "S90 nobody undoes the order of another": (
+        "With several operators and pipelines, a command ends a hold or a rollout that is not its"
+        " own."
+    ),
+    "S91 a command can be repeated": (
+        "A repeated `release` or `upgrade abort VERSION` changes something, or `release` fails."
+    ),
+    "S92 followed advice is not repeated": (
+        "`why` gives the same advice again after an operator has followed it."
+    ),
 }
 _NAMES = {name.partition(" ")[0]: name for name in INVARIANTS}
 # For each rule by which the store refuses a request, the invariant that the rule protects.

@@ -5,30 +5,33 @@ Call these checks only when the cluster is at rest, because a probe needs time t
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Mapping
 
-from peerupgrade.core.model.evidence import ReleaseEvidence, release_evidence
-from peerupgrade.core.model.member import is_healthy
+from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 from peerupgrade.lab.sim.checks.judging import require
 
 
-def admits_doubt(snapshot: Snapshot, name: str) -> bool:
-    """True if the cluster shows a member as not healthy, or its release as not checked."""
-    member = snapshot.members[name]
-    return not is_healthy(member.health) or release_evidence(member) is ReleaseEvidence.NOT_CHECKED
+def admits_doubt(assessment: Assessment, name: str) -> bool:
+    """True if the screens name a member as a problem, or say that it is not checked."""
+    notes = (*assessment.warnings, *assessment.unchecked)
+    named = any(name in one.subjects for one in assessment.blockers)
+    return named or any(name in re.split(r"[ ,;]", note.text) for note in notes)
 
 
-def check_claims(snapshot: Snapshot, serving: Mapping[str, Version]) -> None:
-    """Check that no member is vouched for while other code than its installed release runs.
+def check_claims(
+    snapshot: Snapshot, assessment: Assessment, serving: Mapping[str, Version]
+) -> None:
+    """Check that no screen vouches for a member while other code than its installed release runs.
 
     `serving` has the release whose code really runs, for each host with a running program.
     """
     for name, member in snapshot.members.items():
         is_wrong = serving.get(name, member.installed) != member.installed
-        if is_wrong and not admits_doubt(snapshot, name):
+        if is_wrong and not admits_doubt(assessment, name):
             require(f"S82: {name} passes for {member.installed}, but runs {serving[name]}")
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from peerupgrade.core.admission import violated_level_rule
 from peerupgrade.core.membership.knowledge import NodeState
 from peerupgrade.core.messages.replies import Done, Reply
-from peerupgrade.core.messages.requests import ReleaseHold, SetHold
+from peerupgrade.core.messages.requests import ReleaseHold, SetHold, SetHolds
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.lab.sim.checks.coverage import Coverage
@@ -27,10 +27,15 @@ class HoldCheck:
     hold: Hold | None = None
     generation: str = ""
 
-    def observe(self, store: SimStore, request: SetHold | ReleaseHold, reply: Reply) -> None:
+    def observe(
+        self, store: SimStore, request: SetHold | ReleaseHold | SetHolds, reply: Reply
+    ) -> None:
         """Note an operator's request to keep the acting version from rising, or to let it rise."""
         record = store.state.record
-        if isinstance(request, SetHold):
+        if isinstance(request, SetHolds) and record is not None and not isinstance(reply, Done):
+            # It may have been written all the same, and have ended the hold that was acknowledged.
+            self.hold = None if record.hold == request.hold else self.hold
+        elif isinstance(request, SetHold | SetHolds):
             if isinstance(reply, Done):
                 assert record is not None
                 self.hold, self.generation = record.hold, record.generation
@@ -47,8 +52,8 @@ class HoldCheck:
         """Forget the hold if the master has ended it, and remember one that a downgrade has set."""
         if before is not None and record.downgrades > before.downgrades:
             self.hold, self.generation = record.hold, record.generation
-        elif record.hold is None and before is not None and before.hold is not None:
-            self.hold = None
+        elif before and before.hold and (record.hold is None or self.hold == before.hold):
+            self.hold = record.hold  # another hold may be left
 
     def is_in_force(self, generation: str, now_ms: int) -> bool:
         """True if the cluster `generation` has a hold at the store's time `now_ms`."""

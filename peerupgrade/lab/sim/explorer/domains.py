@@ -151,6 +151,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Init.partitions, Commit.partitions, Snapshot.partitions, NodeConfig.partitions,
         Snapshot.unmoved, Snapshot.refused_commit, StoreState.refused_commit,
         Master.moving, ClusterRecord.schema_bakes, ClusterRecord.hold_lapsed,
+        ClusterRecord.hold_list, Rollout.aborted_by,
         ClusterRecord.migration_notes, ClusterRecord.migrated, ClusterRecord.first_migrated_from,
         Member.process, Membership.process, Admit.process, Report.process,
         Snapshot.crashes, StoreState.crashes, Snapshot.bake_due_ms, StoreState.bake_due_ms,

@@ -14,6 +14,7 @@ from math import inf
 
 from peerupgrade.core.messages import effects
 from peerupgrade.core.model.rollout import TurnProgress
+from peerupgrade.lab.sim.advice.operator import Operator
 from peerupgrade.lab.sim.checks.evidence_check import check_claims, check_rollback
 from peerupgrade.lab.sim.machines.machine import Machine
 from peerupgrade.lab.sim.releases.hosts import Hosts
@@ -70,7 +71,8 @@ class StagingHosts(Hosts):
         snapshot, machines = self.snapshot(), self.machines.values()
         codes = {machine.name: self.serving_code(machine) for machine in machines}
         serving = {name: self.versions[code] for name, code in codes.items() if code is not None}
-        check_claims(snapshot, serving)
+        operator = Operator(self)
+        check_claims(snapshot, operator.assessment(operator.why()), serving)
         record = snapshot.record
         if record is not None and record.rollout is None and record.rollout_end is not None:
             # The live folder counts here, and not the process: no prepare step fixes a reload.

@@ -1,0 +1,144 @@
+"""Who holds the acting version. Only this module reads and writes the holds of the record (R97).
+
+Theory of operation: each operator has a hold of their own, and so have an abort and a downgrade.
+The acting version is held until the last of them has ended.
+
+Up to release 0.5.0, the record had room for one hold, which the store and masters of those releases
+still go by. That field now has a summary, which lasts as long as any hold does, and a list beside
+it has the holds themselves. An older node ignores the list. If it sets or ends a hold, the list no
+longer fits the summary, and all the holds in it count as ended, as they always have for that node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from math import inf
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from peerupgrade.core.model.holds import EndedHold, Hold, HoldList
+from peerupgrade.core.model.notes import is_given_up_note, read_aborted, read_downgraded
+from peerupgrade.core.model.record import ClusterRecord
+from peerupgrade.core.model.schemes import parse_scheme
+from peerupgrade.core.model.versions import Version
+from peerupgrade.errors import ConfigError
+
+_Record = TypeVar("_Record", bound=ClusterRecord)
+
+# A script releases its hold when its work is done, which can be hours after the hold has expired.
+RECENT_MS = 86_400_000
+_ENDED_MAX = 20  # every change of the record carries them to every node
+
+
+def holds_of(record: ClusterRecord) -> tuple[Hold, ...]:
+    """Return all that holds a raise or a contraction, oldest first.
+
+    An expired hold counts until the master has ended it, because the store still enforces it.
+    """
+    if record.hold is None:
+        return ()
+    listed = record.hold_list
+    return listed.holds if listed is not None and _fits(listed, record.hold) else (record.hold,)
+
+
+def recent_owners(record: ClusterRecord, now_ms: int) -> set[str]:
+    """Return who has had a hold that has expired, or was released or replaced, within a day."""
+    return {one.by for one in _ended(record) if now_ms < one.at_ms + RECENT_MS}
+
+
+def with_holds(record: _Record, holds: Iterable[Hold], now_ms: int) -> _Record:
+    """Return the record with exactly these holds. It remembers the owners of those that end."""
+    kept = tuple(holds)
+    owners = {hold.by for hold in kept}
+    ended = [*_ended(record), *(EndedHold(hold.by, now_ms) for hold in holds_of(record))]
+    latest = {one.by: one for one in sorted(ended, key=lambda one: one.at_ms)}
+    recent = (one for one in latest.values() if now_ms < one.at_ms + RECENT_MS)
+    remembered = sorted((one for one in recent if one.by not in owners), key=lambda one: one.at_ms)
+    listed = HoldList(kept, tuple(remembered[-_ENDED_MAX:]))
+    return replace(record, hold=_summary(kept), hold_list=listed)
+
+
+def with_own_hold(record: _Record, hold: Hold) -> _Record:
+    """Return the record with a hold that the master sets, as after an abort or a downgrade.
+
+    It replaces only an earlier hold of its kind, whose release is no longer the one in question.
+    """
+    others = (one for one in holds_of(record) if _kind(one) != _kind(hold))
+    return with_holds(record, (*others, hold), hold.at_ms)
+
+
+def without_holds(record: _Record, is_ended: Callable[[Hold], bool], now_ms: int) -> _Record:
+    """Return the record without some of its holds."""
+    return with_holds(record, (hold for hold in holds_of(record) if not is_ended(hold)), now_ms)
+
+
+def with_moved_holds(record: _Record, move: Callable[[Hold], Hold]) -> _Record:
+    """Return the record with other times in its holds, after the store's clock has stepped."""
+    moved = tuple(map(move, holds_of(record)))
+    if not moved:
+        return record
+    return replace(record, hold=_summary(moved), hold_list=HoldList(moved, _ended(record)))
+
+
+def is_of_abort(hold: Hold) -> bool:
+    """True for the hold that keeps the acting version from rising to a rejected release."""
+    return hold.release is not None or read_aborted(hold.reason) is not None
+
+
+def is_of_downgrade(hold: Hold) -> bool:
+    """True for the hold that keeps the acting version where a downgrade has lowered it to."""
+    return read_downgraded(hold.reason) is not None
+
+
+def is_of_operator(hold: Hold) -> bool:
+    """True for a hold that the command `hold` has set, and not the master."""
+    return not any(_kind(hold))
+
+
+def _kind(hold: Hold) -> tuple[bool, ...]:
+    return is_of_abort(hold), is_of_downgrade(hold), is_given_up_note(hold.reason)
+
+
+def held_release(record: ClusterRecord) -> Version | None:
+    """Return the release that the hold of an abort is for; None if there is no such hold."""
+    hold = next(filter(is_of_abort, holds_of(record)), None)
+    if hold is None or hold.release is not None:
+        return None if hold is None else hold.release
+    try:
+        return parse_scheme(record.scheme).parse(read_aborted(hold.reason) or "")
+    except ConfigError:
+        return None
+
+
+def _summary(holds: tuple[Hold, ...]) -> Hold | None:
+    """Return the one hold that keeps an older master from raising while any of `holds` lasts."""
+    if len(holds) < 2:
+        return holds[0] if holds else None
+    lasting = max(holds, key=lambda hold: (hold.until_ms or inf, not is_of_abort(hold)))
+    # Such a master would end the hold of an abort by itself, although a timed one may be left.
+    # mutant: R97 summary
+    if is_of_abort(lasting):
+        return Hold(lasting.by, "a rollout was aborted, and there are other holds", lasting.at_ms)
+    return lasting
+
+
+def _fits(listed: HoldList, stored: Hold) -> bool:
+    """True if no older node has changed the hold since the list was written."""
+    summary = _summary(listed.holds)
+    # An older master drops fields that it does not know, so the holds need not be equal.
+    return summary is not None and _mark(summary) == _mark(stored)
+
+
+def _mark(hold: Hold) -> tuple[str, int, int]:
+    return hold.by, hold.at_ms, hold.until_ms
+
+
+def _ended(record: ClusterRecord) -> tuple[EndedHold, ...]:
+    listed = record.hold_list
+    if listed is None:
+        return ()
+    if record.hold is not None and _fits(listed, record.hold):
+        return listed.ended
+    # An older node has ended these, and has not noted when.
+    return (*listed.ended, *(EndedHold(one.by, one.until_ms or one.at_ms) for one in listed.holds))

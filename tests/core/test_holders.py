@@ -1,0 +1,163 @@
+"""Holds have owners, and older masters stay held as long as any hold lasts (R97)."""
+
+import ast
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+import peerupgrade
+from peerupgrade.core.messages.requests import ReleaseHold, SetHold
+from peerupgrade.core.model.holders import RECENT_MS, holds_of, is_of_abort, with_own_hold
+from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.notes import downgrade_note, given_up_note
+from peerupgrade.core.raising.abort_hold import abort_hold
+from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
+from peerupgrade.core.raising.hold_orders import change_holds
+from peerupgrade.core.reasons.cluster_reasons import hold as hold_blocker
+from peerupgrade.errors import RefusedError
+from tests.core.builders import V, member, record, snapshot
+
+OF_MASTER = {
+    "abort": abort_hold(V("2.0"), "ann", 1),
+    "downgrade": Hold("ann", downgrade_note("2.0", "slow"), 1),
+    "aborted downgrade": Hold("ann", given_up_note("the downgrade", "1.0"), 1),
+}
+
+
+def at(held, now_ms):
+    return replace(snapshot(held, member("a")), now_ms=now_ms)
+
+
+def after(*orders, held=None, now_ms=1000):
+    held = held or record()
+    for order in orders:
+        if request := change_holds(at(held, now_ms), order):
+            held = replace(held, hold=request.hold, hold_list=request.hold_list)
+    return held
+
+
+def owners(held):
+    return [hold.by for hold in holds_of(held)]
+
+
+@pytest.mark.parametrize(
+    ("second", "left"),
+    [
+        (SetHold("bob@a", "sync"), ["ci@a", "bob@a"]),
+        (SetHold("ci@a", "other"), ["ci@a"]),
+        (SetHold("ci@b", "sync"), ["ci@b"]),
+        (SetHold("ci@b", "other"), ["ci@a", "ci@b"]),
+        (SetHold("ci", "sync"), ["ci@a", "ci"]),
+        (SetHold("c@a", "sync"), ["ci@a", "c@a"]),
+    ],
+)
+def test_a_hold_replaces_only_that_of_its_owner_or_of_the_same_job(second, left):
+    assert owners(after(SetHold("ci@a", "sync"), second)) == left
+
+
+@pytest.mark.parametrize("caused", OF_MASTER.values(), ids=OF_MASTER)
+def test_a_short_hold_leaves_the_hold_that_its_owner_has_caused_and_release_ends_both(caused):
+    orders = SetHold("bob", "audit"), SetHold("ann", "backup", 5000)
+    held = after(*orders, held=with_own_hold(record(), caused))
+    assert caused in holds_of(held)
+    assert owners(after(ReleaseHold("ann"), held=held)) == ["bob"]
+
+
+def test_the_master_ends_only_the_hold_that_has_expired_and_its_owner_then_ends_nothing():
+    held = after(SetHold("ann", "audit"), SetHold("backup", "dump", 5000))
+    held = next_decision(at(held, 5000), 5000, MasterKnowledge()).record
+    assert owners(held) == ["ann"]
+    assert change_holds(at(held, 9000), ReleaseHold("backup")) is None
+    assert owners(after(ReleaseHold("backup"), held=held, now_ms=5000 + RECENT_MS)) == []
+
+
+def test_a_release_can_be_repeated():
+    held = after(SetHold("ann", "audit"), ReleaseHold("ann"))
+    assert change_holds(at(held, 2000), ReleaseHold("ann")) is None
+
+
+def test_any_other_caller_ends_all_holds_and_is_refused_without_one():
+    held = after(SetHold("ann", "audit"), SetHold("bob", "sale"), ReleaseHold("eve"))
+    assert (held.hold, owners(held)) == (None, [])
+    with pytest.raises(RefusedError, match="no hold is set"):
+        after(ReleaseHold("eve"), held=held)
+
+
+def test_a_named_owner_must_exist():
+    held = after(SetHold("ann", "audit"), SetHold("bob", "sale"))
+    assert owners(after(ReleaseHold("ann", owner="bob"), held=held)) == ["ann"]
+    with pytest.raises(RefusedError, match="bbo has no hold; the owners are ann and bob"):
+        after(ReleaseHold("eve", owner="bbo"), held=held)
+
+
+def test_the_advice_names_the_owner_once_a_plain_release_may_end_nothing():
+    def remedy(held):
+        return hold_blocker(held, holds_of(held)[0], 1000).remedy
+
+    alone = after(SetHold("ann b", "audit"))
+    assert remedy(alone) == "peerupgrade release"
+    beside = after(SetHold("bob", "sale"), ReleaseHold("bob"), held=alone)
+    assert remedy(beside) == "peerupgrade release --owner 'ann b'"
+
+
+def test_what_an_older_node_sets_or_ends_takes_the_place_of_all_holds():
+    held = after(SetHold("ann", "audit"), SetHold("bob", "sale", 9000))
+    assert owners(replace(held, hold=None)) == []
+    assert owners(replace(held, hold=Hold("eve", "trial", 2000))) == ["eve"]
+    # An older master has let bob's hold expire, and his script then releases.
+    expired = replace(after(SetHold("bob", "sale", 9000)), hold=None)
+    held = after(SetHold("ann", "audit"), ReleaseHold("bob"), held=expired, now_ms=10_000)
+    assert owners(held) == ["ann"]
+
+
+NAMES = st.sampled_from(["ann", "bob", "ci@a", "ci@b"])
+ORDERS = st.one_of(
+    st.builds(SetHold, NAMES, st.just("why"), st.sampled_from([0, 2000, 9000])),
+    st.builds(ReleaseHold, NAMES),
+    st.sampled_from(list(OF_MASTER.values())),
+)
+
+
+@given(st.lists(ORDERS, max_size=8))
+def test_the_one_hold_that_an_older_master_knows_lasts_as_long_as_any(orders):
+    held = replace(record(), hold_lapsed=True)  # so that no release is refused
+    for order in orders:
+        is_caused = isinstance(order, Hold)
+        held = with_own_hold(held, order) if is_caused else after(order, held=held)
+        holds, known = holds_of(held), held.hold
+        assert holds == (held.hold_list.holds if held.hold_list else ())
+        assert bool(holds) == (known is not None)
+        for hold in holds:
+            assert not known.until_ms or 0 < hold.until_ms <= known.until_ms
+            assert not is_of_abort(known) or len(holds) == 1  # that master ends it by itself
+
+
+# These have an attribute `hold`, too, but are no cluster record.
+OTHER_OWNERS = {"cluster", "cluster_reasons", "plan", "client", "Contract", "self", "parent"}
+OTHER_OWNERS |= {"clusters", "_clusters", "request"}
+# The store enforces the summary, and the simulator checks the rules from outside.
+MAY_READ = ("core/model/holders.py", "core/messages/requests.py", "adapters/memory_store/", "lab/")
+
+
+def readers(source):
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Attribute) and node.attr in ("hold", "hold_list"):
+            if ast.unparse(node.value).rpartition(".")[2] not in OTHER_OWNERS:
+                yield node.lineno
+        elif isinstance(node, ast.Call) and ast.unparse(node.func).endswith("replace"):
+            yield from (node.lineno for one in node.keywords if one.arg in ("hold", "hold_list"))
+
+
+def test_only_one_module_reads_and_writes_the_holds_of_the_record():
+    assert list(readers("snapshot.record.hold\nreplace(one, hold=None)\nclient.hold()")) == [1, 2]
+    package = Path(peerupgrade.__file__).parent
+    found = [
+        f"{name}:{line}"
+        for path in package.rglob("*.py")
+        if not (name := path.relative_to(package).as_posix()).startswith(MAY_READ)
+        for line in readers(path.read_text())
+    ]
+    assert found == [], "ask core/model/holders.py instead"
