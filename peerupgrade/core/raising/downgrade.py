@@ -414,7 +414,7 @@ def lower_acting(
     """
     requested = record.downgrade
     assert requested is not None
-    lowered = replace(  # mutant: R22d
+    lowered = replace(
         record,
         acting=target,
         floor=target,
@@ -435,7 +435,7 @@ def lower_acting(
     rollout = requested.rollout or record.rollout
     if rollout is None:
         reason = downgrade_note(record.acting.text, requested.reason)
-        return with_own_hold(lowered, Hold(requested.by, reason, now_ms))
+        return with_own_hold(lowered, Hold(requested.by, reason, now_ms))  # mutant: R22d
     if not has_nodes:
         lowered = with_own_hold(lowered, abort_hold(record.acting, requested.by, now_ms))
     return replace(lowered, rollout=replace(rollout, lowers_later=False))

@@ -549,7 +549,7 @@ MUTANTS = [
     Mutant("R20d", "software that supports less serves before the store allows it", "False"),
     Mutant("R20e", "callbacks for replaced software complete a switch"),
     Mutant("R20f", "software that supports less obeys an early broadcast", "False"),
-    Mutant("R22d", "a downgrade sets no hold", part="Hold"),
+    Mutant("R22d", "a downgrade sets no hold", "lowered"),
     Mutant("R27d", "a downgrade continues before it is replicated", "False"),
     Mutant("R1t", "an old master takes and returns slots", "False"),
     Mutant("R2t", "an operator command overwrites a newer record", "False"),
