@@ -656,6 +656,11 @@ def test_a_program_that_only_its_turn_has_stopped_is_started_after_a_failed_prep
     assert made.running.progress.version == NEW
 
 
+@pytest.mark.parametrize("traits", [{"health": BROKEN}, {"asks_version": True}])
+def test_a_node_always_prepares_a_release_that_it_has_never_had(traits):
+    assert saves(node(None, GO_BACK, "2.0", prepares=True, **traits)).note == PREPARES
+
+
 def test_a_failed_prepare_step_of_this_rollout_does_not_let_a_working_node_go():
     made = prepared(node(UPGRADED, GO_BACK, "2.0", prepares=True), FAILED)
     assert saves(made).note == PREPARES
