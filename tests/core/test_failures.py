@@ -256,6 +256,55 @@ def test_only_failing_probes_wait_for_the_turn_beside_them(probes, down, expecte
     assert response(decide(BESIDE, upgraded("a", 0, health=probes), BUSY, down=down)) == expected
 
 
+def starting(step=RETURN, name="b", turn="3.11", **changes):
+    """A member in its turn whose new release has failed its probes for a long time."""
+    changes = {"health": BROKEN, "turn_progress": at(step, turn=turn), **changes}
+    return member(name, "2.0", **changes)
+
+
+@pytest.mark.parametrize("step", [DRAIN, LEAVE, INSTALL, RESTART, VERIFY, RETURN])
+def test_two_broken_hosts_pause_a_turn_once_it_has_started_the_release(step):
+    changed = decide(BESIDE, upgraded("a", 0, health=BROKEN), starting(step))
+    assert response(changed) == ("pause" if step in (VERIFY, RETURN) else "wait")
+    assert changed is None or changed.pause.reason.endswith("failed as well: b")
+
+
+@pytest.mark.parametrize(("coped", "expected"), [(True, "pause"), (None, "wait"), (False, "wait")])
+def test_a_broken_old_host_counts_only_if_it_does_not_need_its_peers(coped, expected):
+    running = replace(BESIDE, others_coped=coped, excused=())
+    assert response(decide(running, member("a", health=BROKEN), starting())) == expected
+
+
+@pytest.mark.parametrize(
+    ("how", "changes"),
+    [
+        pytest.param({"others_coped": False}, {}, id="needs its peers"),
+        pytest.param({}, {"health": UNKNOWN}, id="not probed yet"),
+        pytest.param({}, {"health_since_ms": NOW_MS - 15_000}, id="has just started"),
+        pytest.param(
+            {"turns_done": 1, "turns_duration_ms": 90_000},
+            {"health_since_ms": NOW_MS - 100_000},
+            id="starts as slowly as on the first host",
+        ),
+        pytest.param(
+            {},
+            {"membership": MembershipState.AWAY, "changed_at_ms": NOW_MS - 1000},
+            id="its probes have failed during a long restart step",
+        ),
+        pytest.param({"turn_ended_at_ms": NOW_MS - 1000}, {}, id="another turn has just ended"),
+    ],
+)
+def test_a_slow_start_beside_a_broken_host_is_waited_for(how, changes):
+    running = replace(BESIDE, **how)
+    assert decide(running, upgraded("a", 0, health=BROKEN), starting(**changes)) is None
+
+
+def test_two_broken_hosts_wait_for_the_install_step_of_a_third():
+    running = rollout(turn("b", id="3.11"), turn("c", id="3.12"))
+    members = upgraded("a", 0, health=BROKEN), starting(), starting(INSTALL, "c", "3.12")
+    assert decide(running, *members) is None
+
+
 def test_a_member_that_is_disturbed_does_not_wait_for_a_peer():
     running = replace(BESIDE, others_coped=False, failing_before=())
     assert decide(running, upgraded("a", 0, health=SLOW), BUSY) is None

@@ -10,7 +10,7 @@ from peerupgrade.core.raising.expected_back import awaited_nodes
 from peerupgrade.core.raising.probation import probation_ends_at_ms
 from peerupgrade.core.raising.schema_bake import schema_deadlines_ms
 from peerupgrade.core.raising.witnesses import witnesses_heard_at_ms
-from peerupgrade.core.rollout.bystanders import failed_bystanders, outage_at_ms
+from peerupgrade.core.rollout.bystanders import failed_bystanders, failing_starts, outage_at_ms
 from peerupgrade.core.rollout.ending import nodes_to_return
 from peerupgrade.core.rollout.gathering import gathers_until_ms
 from peerupgrade.core.rollout.members import failed_after_upgrade
@@ -21,6 +21,7 @@ from peerupgrade.core.rollout.timing import (
     may_begin_at_ms,
     recovers_until_ms,
     returns_until_ms,
+    start_fails_at_ms,
     settles_at_ms,
     soaks_until_ms,
 )
@@ -58,6 +59,7 @@ def next_deadline_ms(snapshot: Snapshot, now_ms: int, since_ms: int) -> int | No
             snapshot.members.get(turn.node) for turn in record.rollout.turns if turn.restores
         )
         moments += [returns_until_ms(record, member) for member in restored if member]
+        moments += [start_fails_at_ms(record, member) for member in failing_starts(snapshot)]
         for member in map(snapshot.members.__getitem__, failed_bystanders(snapshot)):
             moments.append(recovers_until_ms(member, record.rollout.turn_ended_at_ms))
             moments.append(outage_at_ms(record.rollout, member))

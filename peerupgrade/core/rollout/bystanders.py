@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from peerupgrade.core.liveness.conditions import condition_of
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member
+from peerupgrade.core.model.member import Member, fails_probes
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.record import RolloutRecord
 from peerupgrade.core.model.rollout import Rollout, Turn, TurnState, TurnStep
@@ -151,6 +151,17 @@ def turn_steps(snapshot: RolloutSnapshot, liveness: Liveness) -> set[TurnStep]:
     turns = (turn for turn in snapshot.record.rollout.turns if turn.node in running)
     reports = (turn_progress(snapshot.members.get(turn.node), turn) for turn in turns)
     return {TurnStep.DRAIN if progress is None else progress.step for progress in reports}
+
+
+def failing_starts(snapshot: RolloutSnapshot) -> list[Member]:
+    """List the members that have started the new release in their turns, and fail their probes."""
+    return [
+        member
+        for turn in snapshot.record.rollout.turns
+        if (member := snapshot.members.get(turn.node)) and fails_probes(member.health)
+        if (progress := turn_progress(member, turn)) and not progress.is_restoring
+        if progress.step in (TurnStep.VERIFY, TurnStep.RETURN)
+    ]
 
 
 def overrule_disturbances(snapshot: Snapshot, rollout: Rollout) -> Rollout:

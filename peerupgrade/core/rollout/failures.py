@@ -75,6 +75,7 @@ def _pause(trouble: Trouble) -> Decision:
     if rollout.phase.goes_forward:
         upgraded = failed_after_upgrade(snapshot, failed_names(snapshot, trouble.liveness))
         failed.update(failed_bystanders(snapshot), (member.id for member, _ in upgraded))
+        failed.update(trouble.failed_starts)
     if others := failed - {node}:
         why += f"; failed as well: {for_history(others)}"
     return paused_by(snapshot.record, rollout, node, why, trouble.now_ms)
@@ -246,7 +247,7 @@ RESPONSES = (
         " its usual time to start, because it may be needed for a quorum."),
     Row({Kind.RESTORED}, lambda t: t.stays_unhealthy and t.may_miss_files, _prepare_later,
         "An install step that only moves a link succeeds without the release's files (R76)."),
-    Row({Kind.UPGRADED, Kind.BYSTANDER}, lambda t: t.is_beside_turn, _wait,
+    Row({Kind.UPGRADED, Kind.BYSTANDER}, lambda t: t.is_beside_turn and t.may_turn_help, _wait,
         "A pause would not end the outage, and the running step may be a temporary cause, such as a"
         " migration that locks a table. Operators are notified, and no further turn begins (R77)."),
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from peerupgrade.core.calendar.dates import moment_ms
 from peerupgrade.core.calendar.windows import opens_at_ms
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.member import Member
-from peerupgrade.core.model.record import Bake, ClusterRecord
+from peerupgrade.core.model.member import Member, MembershipState
+from peerupgrade.core.model.record import Bake, ClusterRecord, RolloutRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_kinds import RolloutKind
 from peerupgrade.core.model.service import is_in_doubt
@@ -83,11 +83,25 @@ def returns_until_ms(record: ClusterRecord, member: Member) -> int:
     A program that starts slowly is unhealthy meanwhile, so it gets as long as a whole turn has
     usually taken.
     """
-    timed = (each for each in (record.rollout, record.rollout_end) if each and each.turns_done)
-    usual_ms = next((each.turns_duration_ms // each.turns_done for each in timed), 0)
     # With the fixed time alone, a rollback could restart the next node while this one is still
     # starting.
+    usual_ms = _usual_turn_ms(record)
     return member.health_since_ms + max(_RECOVERY_MS, usual_ms)  # mutant: R64 slow
+
+
+def start_fails_at_ms(record: RolloutRecord, member: Member) -> int:
+    """Return from when a slow start no longer explains the failing probes of a member in a turn."""
+    began_ms = max(member.health_since_ms, record.rollout.turn_ended_at_ms)
+    # A node forgets its earlier probes only when it returns. Until then, they may have begun to
+    # fail in a long restart step, so the time counts from its latest report.
+    if member.membership is MembershipState.AWAY:
+        began_ms = max(began_ms, member.changed_at_ms)
+    return began_ms + max(_RECOVERY_MS, _usual_turn_ms(record)) + OUTAGE_MS
+
+
+def _usual_turn_ms(record: ClusterRecord) -> int:
+    timed = (each for each in (record.rollout, record.rollout_end) if each and each.turns_done)
+    return next((each.turns_duration_ms // each.turns_done for each in timed), 0)
 
 
 def settles_at_ms(rollout: Rollout) -> int:

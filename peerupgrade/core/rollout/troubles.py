@@ -30,6 +30,7 @@ from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons.rollout_reasons import bystander_text
 from peerupgrade.core.rollout.bystanders import (
     failed_bystanders,
+    failing_starts,
     has_other_explanation,
     next_repairs,
     others_cope,
@@ -55,6 +56,7 @@ from peerupgrade.core.rollout.timing import (
     recovers_until_ms,
     returns_until_ms,
     settles_at_ms,
+    start_fails_at_ms,
 )
 from peerupgrade.core.rollout.turns import RELEASE_STEPS, is_stopped, turn_progress, turn_text
 
@@ -189,6 +191,19 @@ class Trouble:
         # The other turn may be a temporary cause, so a good release is not paused for this failure.
         # mutant: R77 pause
         return is_failing and bool(running_turns(self.snapshot, self.liveness))
+
+    @property
+    def failed_starts(self) -> frozenset[str]:
+        """The members in their turns whose new release has had its time to start, and fails."""
+        record, failing = self.snapshot.record, failing_starts(self.snapshot)
+        return frozenset(one.id for one in failing if self.now_ms >= start_fails_at_ms(record, one))
+
+    @property
+    def may_turn_help(self) -> bool:
+        """True if some running turn may still end well, or is in a step that can stall others."""
+        # Otherwise a pipeline would wait beside two broken hosts until a step times out.
+        # mutant: R77 both
+        return not running_turns(self.snapshot, self.liveness) <= self.failed_starts
 
     @property
     def is_release_in_turn(self) -> bool:

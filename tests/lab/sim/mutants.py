@@ -216,6 +216,7 @@ MUTANTS = [
     Mutant("R76 retry", "a release whose files are gone is never prepared", "False"),
     Mutant("R76 second", "nor is it on a node that has made way for the next", "False"),
     Mutant("R76 recover", "a node prepares its only copy away before it can recover", "False"),
+    Mutant("R77 both", "a rollout waits beside two broken hosts until a step times out", "True"),
     Mutant("R77 pause", "a slow install step pauses the rollout of a good release", "False"),
     Mutant("R40 undo", "a rollback leaves a node with the rejected release that it had", "True"),
     Mutant("R40 undone", "a failed undoing pauses the rollback that replaces it", "turn"),

@@ -181,6 +181,16 @@ def test_without_an_automatic_rollback_the_operator_is_told_of_the_outage():
     assert story.ends_with(NEW)
 
 
+def test_a_release_that_fails_once_two_hosts_have_it_pauses_within_a_minute():
+    story = Story()
+    story.start(NEW)
+    assert story.until(lambda: story.rollout.turns_done and story.rollout.turns)
+    story.world.failing = {(name, NEW) for name in story.world.machines}
+    assert story.until(lambda: story.rollout.pause, MINUTE_S)
+    story.order(AbortRollout(OPERATOR, rollback=True))
+    assert story.ends_with(OLD)
+
+
 def test_an_earlier_turn_of_the_same_rollout_is_evidence():
     story = Story(starts_s={NEW: SLOW_S})
     story.start(NEW, on_unhealthy=ALL)
