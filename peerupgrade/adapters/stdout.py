@@ -1,7 +1,13 @@
-"""Keeps standard output from losing text when Python runs unbuffered."""
+"""Keeps standard output from losing text, and a closed pipe from ending a command."""
 
 import io
+import os
+import stat
 import sys
+from typing import TYPE_CHECKING, TextIO
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
 
 
 def buffer_stdout() -> None:
@@ -13,3 +19,45 @@ def buffer_stdout() -> None:
     if out is not None and out is sys.stdout and isinstance(out.buffer, io.FileIO):
         buffered = io.BufferedWriter(io.FileIO(out.fileno(), "w", closefd=False))
         sys.stdout = io.TextIOWrapper(buffered, out.encoding, out.errors, line_buffering=True)
+
+
+class _Pipe(io.FileIO):
+    """The writing end of a pipe, which discards its text once the reader has gone."""
+
+    has_reader = True
+
+    def write(self, data: "ReadableBuffer", /) -> int:
+        try:
+            return super().write(data)
+        except ConnectionError:
+            self.has_reader = False
+            return memoryview(data).nbytes
+
+
+def outlast_readers() -> None:
+    """Let the process go on if the reader of its standard output or error closes the pipe.
+
+    Catching the error instead would end a command halfway, before its exit status is known.
+    """
+    if sys.stdout is not None and sys.stdout is sys.__stdout__:
+        sys.stdout = _outlasting(sys.stdout)
+    if sys.stderr is not None and sys.stderr is sys.__stderr__:
+        sys.stderr = _outlasting(sys.stderr)
+
+
+def _outlasting(stream: TextIO) -> TextIO:
+    if not isinstance(stream, io.TextIOWrapper):
+        return stream
+    mode = os.fstat(stream.fileno()).st_mode
+    if not (stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)):
+        return stream
+    stream.flush()
+    buffered = io.BufferedWriter(_Pipe(stream.fileno(), "w", closefd=False))
+    is_prompt = stream.line_buffering or stream.write_through
+    return io.TextIOWrapper(buffered, stream.encoding, stream.errors, line_buffering=is_prompt)
+
+
+def has_reader() -> bool:
+    """False once a write has shown that nobody reads standard output, so a follower can end."""
+    pipe = getattr(getattr(sys.stdout, "buffer", None), "raw", None)
+    return not isinstance(pipe, _Pipe) or pipe.has_reader

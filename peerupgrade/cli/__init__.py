@@ -18,7 +18,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Any, get_args
 
 from peerupgrade.adapters.posix import IS_POSIX, unsupported
-from peerupgrade.adapters.stdout import buffer_stdout
+from peerupgrade.adapters.stdout import buffer_stdout, outlast_readers
 from peerupgrade.base.reading.guesses import means_store
 from peerupgrade.base.wording.secrecy import masked
 from peerupgrade.cli.terminal.remedies import keep_options, pasteable
@@ -61,9 +61,11 @@ EXIT_CODES = {code: code.meaning for code in ExitCode}
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command in `argv` or in the arguments of the process, and return its exit code."""
+    words = list(sys.argv[1:] if argv is None else argv)
+    if words[:1] != ["node"]:  # an agent looks after its own log, and that of its program
+        outlast_readers()
     buffer_stdout()
     keep_options({})
-    words = list(sys.argv[1:] if argv is None else argv)
     _WORDS.set(words)
     _before_imports(words, is_own_process=argv is None)
     try:
@@ -91,7 +93,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _report_error(error)
     except KeyboardInterrupt:
         return ExitCode.INTERRUPTED
-    except BrokenPipeError:  # the reader of the pipe has closed it
+    except BrokenPipeError:  # the reader of an agent's output has closed the pipe
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return ExitCode.FAILURE
     except OSError as error:

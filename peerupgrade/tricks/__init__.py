@@ -34,6 +34,7 @@ Below this layer, or at a released path:
 - `adapters/redis/redis_py.py` takes over the socket and the parser of a connection, to share it
   among commands. That can go when redis-py shares connections.
 - `adapters/stdout.py` replaces `sys.stdout` in our commands, until Python completes short writes.
+  It also replaces `sys.stdout` and `sys.stderr` if they are pipes, whose readers may close them.
 
 Inside of an integration or a step. Each can go when its library offers what is named last:
 

@@ -6,6 +6,7 @@ import pytest
 from fake_node import AT_2, MEMBERS
 
 from peerupgrade.core.model.collections import CollectionView
+from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import Downgrade
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.raising.downgrade import RequestDowngrade
@@ -53,6 +54,47 @@ def test_it_is_waited_for(run, node):
     assert "all nodes operate at 1.0" in err
     code, out, _ = run("downgrade", "start", "1.0", "--wait", "--json")
     assert json.loads(out)["downgrades"] == 1
+
+
+def has_gone_back(node, kind="downgraded", **changes):
+    hold = Hold("ann", "slow", 5)
+    node.knows(
+        record=replace(AT_2, **{"acting": V("1.0"), "downgrades": 1, "hold": hold} | changes)
+    )
+    node.entries[0]["kind"] = kind
+    node.error, node.asked = None, []
+
+
+@pytest.mark.parametrize("version", ["1.0", "1.0.0"])
+@pytest.mark.parametrize(
+    "how", [(), ("--wait",), ("--convert-back",), ("--convert-back", "--wait")]
+)
+def test_a_finished_one_can_be_repeated(run, node, version, how):
+    has_gone_back(node)
+    code, _, err = run("downgrade", "start", version, *how)
+    assert (code, node.asked, "has gone back to 1.0 already" in err) == (ExitCode.OK, [], True)
+    assert json.loads(run("downgrade", "start", version, *how, "--json")[1])["acting"] == "1.0"
+
+
+@pytest.mark.parametrize(
+    ("version", "how"),
+    [
+        pytest.param("1.0", {"downgrades": 0}, id="never went back"),
+        pytest.param("1.0", {"kind": "raised"}, id="has risen to it since"),
+        pytest.param("1.0", {"hold": None, "floor": V("2.0")}, id="rises again"),
+        pytest.param("1.5", {}, id="newer version"),
+        pytest.param("0.9", {}, id="older version"),
+    ],
+)
+def test_any_other_one_is_left_to_the_rules(run, node, version, how):
+    has_gone_back(node, **how)
+    run("downgrade", "start", version, "--by", "ann")
+    assert node.asked == [RequestDowngrade(V(version), "ann")]
+
+
+def test_one_that_awaits_the_master_is_not_requested_again(run, node):
+    node.knows(record=replace(AT_2, downgrade=Downgrade(V("1.0"), "ann", "slow", 5)))
+    assert (run("downgrade", "start", "1.0")[0], node.asked) == (ExitCode.OK, [])
 
 
 def test_the_master_may_refuse_it(run, node):

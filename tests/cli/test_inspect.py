@@ -325,6 +325,22 @@ def test_the_history_explains_its_kinds_beside_the_table(run, node):
     assert out.count("raised") == 1
 
 
+@pytest.mark.parametrize(
+    ("routine", "words", "has_older"),
+    [
+        (["", "", ""], (), True),
+        (["", ""], (), False),
+        (["", "", "1", "1"], (), False),
+        (["", "", "1", "1"], ("--routine",), True),
+        (["1", "", "1", "", "1", ""], (), True),
+    ],
+)
+def test_the_history_says_when_it_has_older_entries(run, node, routine, words, has_older):
+    node.entries = [node.entries[0] | {"routine": flag} for flag in routine]
+    _, out, err = run("history", "--count", "2", *words)
+    assert (out.count("raised"), "older entries" in err) == (2, has_older)
+
+
 def test_logs_show_what_was_printed(run, node):
     code, out, _ = run("upgrade", "logs", "n1")
     assert code == 0

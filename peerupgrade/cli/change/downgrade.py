@@ -4,32 +4,35 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Annotated
 
 from cyclopts import Parameter
 
 from peerupgrade.api.assessing import seen_in
 from peerupgrade.api.client import Client
-from peerupgrade.api.structs.status import Cluster
+from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
+from peerupgrade.api.structs.status import Cluster, ClusterRecord
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
+from peerupgrade.cli.options.versions import is_same_version
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.show import print_item, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.assessment.outcome import stuck_conversion
 from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.errors import ExitCode
+from peerupgrade.errors import ConfigError, ExitCode
 
 _Version = Annotated[str, Parameter(help="Acting version to return to.")]
 ConvertBack = Annotated[
     bool, flag("Convert records in newer formats back. What the older format cannot hold is lost.")
 ]
 _PROGRESS_S = 2.0
+_HISTORY_PAGES = (100, HISTORY_PAGE_MAX)
 
 
 @command("downgrade plan", responds="plan_downgrade")
@@ -104,7 +107,8 @@ async def start(
 
     With --wait the exit code is 0 once every node operates at the version, and its release may
     serve. It is 5 if the master has refused the downgrade, or if the conversion was aborted or
-    needs an operator.
+    needs an operator. If the cluster has gone back to the version already, the command changes
+    nothing, and succeeds.
 
     Examples:
         peerupgrade downgrade plan 1.0
@@ -113,14 +117,17 @@ async def start(
     """
     chosen = choose(target)
     client = chosen.client
-    if convert_back and wait and _is_converting_to(await client.cluster(), version):
-        # The command is being repeated.
-        return await _finish(client, version, target, convert_back=True)
-    if convert_back and not target.as_json:
-        _print_conversions(await client.plan_downgrade(version=version, convert_back=True))
-    requested = await client.start_downgrade(
-        version=version, by=author(by), reason=reason, convert_back=convert_back
-    )
+    cluster = await client.cluster()
+    if await _has_requested(client, cluster, version):
+        requested: ClusterRecord = cluster
+    elif await _has_gone_back(client, cluster, version):
+        return await _repeat(client, cluster, target, wait=wait)
+    else:
+        if convert_back and not target.as_json:
+            _print_conversions(await client.plan_downgrade(version=version, convert_back=True))
+        requested = await client.start_downgrade(
+            version=version, by=author(by), reason=reason, convert_back=convert_back
+        )
     temporary_master = chosen.visitor.temporary_master() if chosen.visitor is not None else None
     if not wait and temporary_master is None:
         message = f"the downgrade to {version} is requested; the master decides in a moment"
@@ -139,8 +146,49 @@ async def start(
     return ExitCode.NOT_SETTLED
 
 
-def _is_converting_to(cluster: Cluster, version: str) -> bool:
-    return cluster.converting_back_from is not None and cluster.acting == version
+async def _has_requested(client: Client, cluster: Cluster, version: str) -> bool:
+    """True if this very downgrade awaits the master's decision."""
+    asked = cluster.downgrade if cluster.live is not False else None
+    return asked is not None and await is_same_version(client, asked.version, version)
+
+
+async def _has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
+    """True if a downgrade has made this the acting version, and it is not about to rise again."""
+    if cluster.live is False or cluster.verified is False or cluster.downgrade is not None:
+        return False
+    if not (cluster.acting and await is_same_version(client, cluster.acting, version)):
+        return False
+    if cluster.converting_back_from is not None:
+        return True
+    may_rise = cluster.hold is None and (cluster.upgrade or cluster.raising_to) is not None
+    if may_rise or not cluster.downgrades:
+        return False
+    # The cluster may have risen to this version after a downgrade, which only its history shows.
+    with suppress(ConfigError):  # an older node refuses a long page
+        for count in _HISTORY_PAGES:
+            for entry in (await client.history(count=count)).entries:
+                if entry.before != entry.after:
+                    return entry.kind == DecisionKind.LOWERED
+    return False
+
+
+async def _repeat(client: Client, cluster: Cluster, target: Target, *, wait: bool) -> int:
+    """Answer the repetition of a downgrade that has lowered the acting version already."""
+    version, converts = plain(cluster.acting), cluster.converting_back_from is not None
+    if wait and (converts or cluster.settled is False):
+        if not converts:
+            await is_lowered(client, cluster.downgrades - 1, settled=True)
+        return await _finish(client, cluster.acting or "", target, convert_back=converts)
+    message = f"nothing was changed: the cluster has gone back to {version} already"
+    if converts:
+        message += f". Deploy {version} only after the conversion; see peerupgrade data show"
+    elif cluster.hold is not None:
+        message += f". Once {version} is deployed, end the hold with peerupgrade release"
+    await client.cluster()  # --json prints the latest response
+    target.print_outcome(client, message)
+    if wait:
+        await print_problems(client)
+    return ExitCode.OK
 
 
 async def _finish(client: Client, version: str, target: Target, *, convert_back: bool) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from typing import Annotated
@@ -19,6 +19,7 @@ from peerupgrade.api.structs.upgrade import Rollout, Upgrade, UpgradePlan
 from peerupgrade.cli.change.each_node import send_for
 from peerupgrade.cli.change.named_abort import abort_named
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
+from peerupgrade.cli.change.queueing import Queue
 from peerupgrade.cli.change.rollout_screen import print_end, print_rollout
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
@@ -128,6 +129,9 @@ class StartScope(RolloutScope):
     prepare_only: Annotated[
         bool, flag("End once every node has the version ready. None is taken down.")
     ] = False
+    queue: Annotated[
+        bool, flag("Wait for another rollout to end, instead of being refused. Implies --wait.")
+    ] = False
 
 
 _START_ALL = StartScope()
@@ -183,8 +187,7 @@ class Control(Target):
             raise UnavailableError(upgrade.note, hint="repeat the command")
         rollout = upgrade.rollout or upgrade.last_rollout
         if isinstance(rollout, Rollout):
-            only_prepares = rollout.kind is RolloutKind.PREPARATION
-            if only_prepares != prepare_only or not is_doing_it(rollout, version, left_out):
+            if not _is_same(version, left_out, prepare_only, rollout):
                 return None
         # The node has said that nothing is left to do, but that also holds for a newer release.
         elif (
@@ -218,6 +221,12 @@ class Control(Target):
 DEFAULT_CONTROL = Control()
 
 
+def _is_same(version: str, left_out: Collection[str], prepare_only: bool, rollout: Rollout) -> bool:
+    """True if a running rollout is the one that a command would start."""
+    only_prepares = rollout.kind is RolloutKind.PREPARATION
+    return only_prepares == prepare_only and is_doing_it(rollout, version, left_out)
+
+
 @command("upgrade start", responds="start_upgrade")
 async def start(
     version: NewVersion,
@@ -244,18 +253,57 @@ async def start(
     migration fails. If the same rollout is running or done, the command waits for that rollout
     instead of starting another.
 
+    With --queue it first waits for any other rollout, even a paused one; --timeout includes that
+    time. It then starts nothing, and exits with 3, if a node has a newer release, or if its own
+    was rejected meanwhile. `peerupgrade guide rollouts` has the recipe for a pipeline.
+
     Examples:
         peerupgrade upgrade plan 2.0
         peerupgrade upgrade start 2.0 --wait
         peerupgrade upgrade start 2.0 --budget 25% --window "mon-fri 22:00-05:00"
         peerupgrade upgrade start 2.0 --canary 1 --bake 1h --on-unhealthy all
     """
+    queue = Queue(control, version, control.timeout) if scope.queue else None
+    while True:
+        try:
+            return await _start(version, chosen, scope, control, queue)
+        except RefusedError as refusal:
+            if refusal.rule != Rule.ROLLOUT_UNDER_WAY:
+                raise
+            if queue is None:
+                raise await _with_owner(refusal, connect(control)) from None
+        await next_poll()  # another command has been quicker
+
+
+async def _with_owner(refusal: RefusedError, client: Client) -> RefusedError:
+    """Add --queue to a refusal, and the owner of the running rollout, which older nodes omit."""
+    message, running = str(refusal.args[0]), None
+    with suppress(PeerUpgradeError):
+        running = (await client.upgrade()).rollout
+    if running is not None and not message.endswith(f" {running.by}"):
+        message += f", started by {running.by}"
+    hint = f"{refusal.hint}; to start after it, add --queue"
+    return RefusedError(message, rule=refusal.rule, hint=hint)
+
+
+async def _start(
+    version: str, chosen: ChosenStrategy, scope: StartScope, control: Control, queue: Queue | None
+) -> int:
+    """Make one attempt to start a rollout, and return the exit code."""
+    skip, plan = await scope.left_out(connect(control)), None
+    is_same = partial(_is_same, version, skip, scope.prepare_only)
+    if queue is not None and not await queue.wait(is_same):
+        return ExitCode.NOT_SETTLED
     asked = choose(control)
-    client = asked.client
-    skip, plan = await scope.left_out(client), None
     if not scope.prepare_only:  # which takes no node down
         with suppress(PeerUpgradeError):  # the start itself reports whatever forbids it
             plan = await ask_for_plan(asked, version, scope.lowest_supported, skip, chosen)
+    if queue is not None:
+        if not await queue.wait(is_same):  # a plan can take as long as a quick rollout
+            return ExitCode.NOT_SETTLED
+        asked = choose(control)
+    client = asked.client
+    following = control if queue is None else replace(control, wait=True, timeout=queue.time_left)
     try:
         upgrade = await client.start_upgrade(
             version=version,
@@ -267,7 +315,7 @@ async def start(
             prepare_only=scope.prepare_only,
         )
     except RefusedError as refusal:
-        code = await control.attach(
+        code = await following.attach(
             client, refusal.rule, version, skip, prepare_only=scope.prepare_only
         )
         if code is None:
@@ -275,9 +323,9 @@ async def start(
         return code
     assessment = await assess_beside(client, upgrade)
     print_as_messages(_start_warnings(plan, assessment))
-    if not control.waits:  # otherwise the end of the rollout says it
+    if not following.waits:  # otherwise the end of the rollout says it
         print_as_messages(unchecked_lines(assessment))
-    return await control.finish(client, upgrade, f"the rollout to {version} started")
+    return await following.finish(client, upgrade, f"the rollout to {version} started")
 
 
 def _start_warnings(plan: UpgradePlan | None, assessment: Assessment) -> Iterator[tuple[str, str]]:

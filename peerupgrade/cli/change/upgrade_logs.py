@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NoReturn
+from typing import Annotated
 from urllib.parse import urlsplit
 
 import msgspec
@@ -10,6 +10,7 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from peerupgrade.adapters.addresses import addresses_of, is_local, loopback_id
+from peerupgrade.adapters.stdout import has_reader
 from peerupgrade.api.client import Client
 from peerupgrade.api.discovery import find_reachable
 from peerupgrade.api.structs.status import Output
@@ -62,9 +63,9 @@ async def logs(
         print_message(f"neither a step nor a program of {name} has printed anything")
 
 
-async def _print_new_lines(name: str, target: Target, client: Client | None, last: int) -> NoReturn:
+async def _print_new_lines(name: str, target: Target, client: Client | None, last: int) -> None:
     outage = Outage()
-    while True:
+    while has_reader():
         await next_poll()
         try:
             client = client or await _client_of(name, target)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import webbrowser
-from typing import NoReturn
 
+from peerupgrade.adapters.stdout import has_reader
 from peerupgrade.api.discovery import write_private_file
 from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
@@ -54,7 +54,7 @@ async def ui(*, target: AskedNode = DEFAULT) -> int:
 
 
 @command("watch", responds="events")
-async def watch(*, target: Target = DEFAULT) -> NoReturn:
+async def watch(*, target: Target = DEFAULT) -> None:
     """Follow the events of the cluster until interrupted.
 
     Each line is a sentence, as in the node's log. With -o json, it is one object, which also has
@@ -75,6 +75,8 @@ async def watch(*, target: Target = DEFAULT) -> NoReturn:
                 ever = True
                 outage.end()
                 print(client.received.decode() if target.as_json else _line(event), flush=True)
+                if not has_reader():
+                    return
         except (NotFoundError, UnavailableError) as error:  # the node may be starting again
             if not ever:
                 raise

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import Annotated
 
 from cyclopts import Parameter
@@ -11,9 +12,10 @@ from cyclopts.validators import Number
 from msgspec.structs import replace
 
 from peerupgrade.api.assessing import NOTIFICATIONS, as_findings
+from peerupgrade.api.client import Client
 from peerupgrade.api.structs.conversion import StepProgress
 from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
-from peerupgrade.api.structs.status import Cluster
+from peerupgrade.api.structs.status import Cluster, HistoryEntry
 from peerupgrade.api.structs.upgrade import Rollout, Upgrade
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.inspect.members import state_text
@@ -35,7 +37,7 @@ from peerupgrade.core.assessment.verdict import ClusterVerdict
 from peerupgrade.core.explain.rollout_timeline import with_shown_steps
 from peerupgrade.core.model.history import change_text, kind_of
 from peerupgrade.core.raising.acting import DecisionKind
-from peerupgrade.errors import ExitCode
+from peerupgrade.errors import ConfigError, ExitCode
 
 _DEGRADED_MAX = 10
 _OLDER_PAGE_MAX = 1000  # older nodes list no more; routine entries fill at most half of that
@@ -151,11 +153,7 @@ async def history(
     response = await client.history(count=min(count, HISTORY_PAGE_MAX))
     if target.printed_json(client):
         return
-    entries = list(response.entries)
-    if not routine and any(entry.routine for entry in entries):
-        if count < _OLDER_PAGE_MAX:
-            response = await client.history(count=_OLDER_PAGE_MAX)
-        entries = [entry for entry in response.entries if not entry.routine][:count]
+    entries, has_older = await _table_entries(client, response.entries, count, routine=routine)
     print_table(
         ("TIME", "REV", "BY", "CHANGE"),
         (
@@ -171,6 +169,23 @@ async def history(
     # The legend goes to stderr, so that a script which searches the table finds each entry once.
     sys.stdout.flush()
     print("", *_legend(entry.kind for entry in entries), sep="\n", file=sys.stderr)
+    if has_older:
+        more = f"--count {min(max(5 * count, _OLDER_PAGE_MAX), HISTORY_PAGE_MAX)}"
+        print_message(f"there are older entries; to see more, add {more}")
+
+
+async def _table_entries(
+    client: Client, page: Sequence[HistoryEntry], count: int, *, routine: bool
+) -> tuple[list[HistoryEntry], bool]:
+    """Return the entries to list, and whether there are older ones. `page` has the newest."""
+    asked = count
+    if len(page) >= count:
+        # One further entry may be routine, which would not show whether the table has ended.
+        asked = count + 1 if routine else max(count + 1, _OLDER_PAGE_MAX)
+        with suppress(ConfigError):  # an older node lists no more
+            page = (await client.history(count=min(asked, HISTORY_PAGE_MAX))).entries
+    listed = [entry for entry in page if routine or not entry.routine]
+    return listed[:count], len(listed) > count or len(page) >= asked
 
 
 def _legend(stored_kinds: Iterable[str]) -> Iterator[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -41,8 +42,12 @@ def visit_given(store: str, cluster: str, *, needs_cluster: bool = True) -> Visi
         raise ConfigError(error.args[0], hint=hint) from error
 
 
-def visit_configured(cluster: str, no_node: PeerUpgradeError) -> Visitor:
+def visit_configured(
+    cluster: str, no_node: PeerUpgradeError, is_other: Callable[[str], bool] = lambda _: False
+) -> Visitor:
     """Return the helper that answers from the store of the environment or the settings file.
+
+    `is_other` tells the URL of a store that must not be asked.
 
     Raises:
         PeerUpgradeError: No store is configured, or it cannot be used. The error has the type of
@@ -50,7 +55,7 @@ def visit_configured(cluster: str, no_node: PeerUpgradeError) -> Visitor:
     """
     try:
         settings = _configured(cluster)
-        if "store" in settings:
+        if "store" in settings and not is_other(settings["store"]):
             return _visit_instead(**settings)
     except (ConfigError, NotFoundError, UnavailableError) as error:
         message = f"{no_node.args[0]}. The store cannot be asked instead: {error.args[0]}"

@@ -5,7 +5,9 @@ Annotations are not postponed here, because cyclopts would resolve them in the m
 
 import asyncio
 import re
+from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias
 
 import msgspec
@@ -113,11 +115,17 @@ class ChosenNode:
     """The node that a command asks: a client for it, and its cluster's name ("" if unknown).
 
     `visitor` is the helper in this process that answers from the store, if no real node is asked.
+    `running` is the node that was found on this machine, unless a URL or a store was given.
     """
 
     client: Client
     cluster: str = ""
     visitor: "Visitor | None" = None
+    running: Running | None = None
+
+
+# Each command runs in a task of its own, so the next one in the same process chooses afresh.
+_FIRST_CHOICE = ContextVar[tuple[tuple[str, ...], ChosenNode]]("first choice")
 
 
 def connect(target: AskedNode, *, or_store: bool = True, needs_cluster: bool = True) -> Client:
@@ -134,12 +142,24 @@ def choose(target: AskedNode, *, or_store: bool = True, needs_cluster: bool = Tr
     If no node is named and none runs here, the configured store answers, unless `or_store` is off.
     If `needs_cluster` is off, the store of the option `--store` may be empty.
 
+    A command that chooses again, because nodes restart while it waits, keeps its first cluster.
+
     Raises:
         UnavailableError: No node of this user runs on this machine.
         NotFoundError: No running node matches.
         ConfigError: Nodes of several clusters match, or the options contradict each other.
     """
     keep_options(_typed_options(target))
+    options = (target.server, target.cluster, target.node, target.store)
+    first_options, first = _FIRST_CHOICE.get(((), None))
+    if first is not None and first_options == options:
+        return _choose_again(target, first, or_store=or_store)
+    chosen = _choose_first(target, or_store=or_store, needs_cluster=needs_cluster)
+    _FIRST_CHOICE.set((options, chosen))
+    return chosen
+
+
+def _choose_first(target: AskedNode, *, or_store: bool, needs_cluster: bool) -> ChosenNode:
     if target.store:
         if target.server or target.node:
             raise ConfigError(
@@ -160,17 +180,60 @@ def choose(target: AskedNode, *, or_store: bool = True, needs_cluster: bool = Tr
         from peerupgrade.cli.options.store import visit_configured
 
         return _through(visit_configured(target.cluster, no_node))
-    running, token = matching[0], variable("PEERUPGRADE_TOKEN")
+    running = matching[0]
     if not target.node and _names_other_store(variable("PEERUPGRADE_STORE"), running):
         print_message(
             f"warning: PEERUPGRADE_STORE is ignored, because node {running.name} of cluster"
             f" {running.cluster} runs here. That node uses another store. To ask the store of the"
             " variable, add --store URL."
         )
+    return _any_of(matching)
+
+
+def _choose_again(target: AskedNode, first: ChosenNode, *, or_store: bool) -> ChosenNode:
+    """Find a node of the cluster that the command has begun with, whatever has started since."""
+    if first.visitor is not None:
+        return first
+    if target.server:
+        return node_at(target.server)
+    began = first.running
+    assert began is not None
+    here = find_reachable()
+    nodes = [node for node in here if _are_peers(began, node)]
+    try:
+        _check_not_only_others(began, nodes, here)
+        return _any_of(_match(nodes, target))
+    except (NotFoundError, UnavailableError) as no_node:
+        if target.node or not or_store:
+            raise
+        from peerupgrade.cli.options.store import visit_configured
+
+        is_other = partial(_names_other_store, running=began)
+        return _through(visit_configured(began.cluster, no_node, is_other))
+
+
+def _check_not_only_others(began: Running, peers: list[Running], here: list[Running]) -> None:
+    if here and not peers:
+        raise UnavailableError(
+            f"the nodes on this machine belong to another cluster or store than {began.name} of"
+            f" {began.cluster}, which this command has asked so far",
+            hint=f"start {began.name} again",
+        )
+
+
+def _are_peers(one: Running, other: Running) -> bool:
+    """True unless two local nodes are known to differ in their cluster or its store."""
+    if one.store == "":  # it has started its own
+        return one.cluster == other.cluster and not other.store
+    return one.cluster == other.cluster and not _names_other_store(one.store or "", other)
+
+
+def _any_of(matching: list[Running]) -> ChosenNode:
+    running, token = matching[0], variable("PEERUPGRADE_TOKEN")
     # Clusters on different stores may have the same name, and a command must not go to another.
     alike = [node for node in matching if node.store == running.store]
     client = AnyNodeClient(alike, token) if len(alike) > 1 else client_of(running, token)
-    return ChosenNode(client, running.cluster)
+    return ChosenNode(client, running.cluster, running=running)
 
 
 def _names_other_store(named: str, running: Running) -> bool:

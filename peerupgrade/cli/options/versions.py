@@ -8,7 +8,7 @@ asked for the order. A version that the scheme cannot read is neither newer nor 
 from __future__ import annotations
 
 from peerupgrade.api.client import Client
-from peerupgrade.core.model.versions import Version
+from peerupgrade.core.model.versions import build_of
 from peerupgrade.errors import ConfigError
 
 
@@ -21,8 +21,7 @@ async def is_same_version(client: Client, one: str, other: str) -> bool:
 
 async def is_same_build(client: Client, one: str, other: str) -> bool:
     """True if both are spellings of one version, and name the same build or none."""
-    builds = {Version("", text).build for text in (one, other)}
-    return len(builds) == 1 and await is_same_version(client, one, other)
+    return build_of(one) == build_of(other) and await is_same_version(client, one, other)
 
 
 async def is_newer(client: Client, one: str, other: str) -> bool:

@@ -21,9 +21,9 @@ from peerupgrade.core.rollout.timing import (
     may_begin_at_ms,
     recovers_until_ms,
     returns_until_ms,
-    start_fails_at_ms,
     settles_at_ms,
     soaks_until_ms,
+    start_fails_at_ms,
 )
 
 

@@ -67,8 +67,7 @@ class Version:
     @property
     def build(self) -> str:
         """The name of the build, such as "g1a2b" in 2.0+g1a2b; "" if the version has none."""
-        matched = _BUILD.search(self.text)
-        return matched[1].lower() if matched else ""
+        return build_of(self.text)
 
     def is_same_build(self, other: Version) -> bool:
         """True if both are the same version and the same build."""
@@ -100,6 +99,12 @@ class Behaviour(NamedTuple):
 def is_version_text(text: str) -> bool:
     """True if a text has the form that versions have in every scheme."""
     return len(text) <= VERSION_CHARS_MAX and _TEXT.fullmatch(text) is not None
+
+
+def build_of(text: str) -> str:
+    """Return the build that the text of a version names, which no scheme affects; or ""."""
+    matched = _BUILD.search(text)
+    return matched[1].lower() if matched else ""
 
 
 def same_text(version: Version, other: Version) -> bool:
