@@ -4,7 +4,7 @@ import io
 import os
 import stat
 import sys
-from typing import TYPE_CHECKING, TextIO
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
@@ -39,15 +39,12 @@ def outlast_readers() -> None:
 
     Catching the error instead would end a command halfway, before its exit status is known.
     """
-    if sys.stdout is not None and sys.stdout is sys.__stdout__:
-        sys.stdout = _outlasting(sys.stdout)
-    if sys.stderr is not None and sys.stderr is sys.__stderr__:
-        sys.stderr = _outlasting(sys.stderr)
+    for name, original in (("stdout", sys.__stdout__), ("stderr", sys.__stderr__)):
+        if original is not None and getattr(sys, name) is original:
+            setattr(sys, name, _outlasting(original))
 
 
-def _outlasting(stream: TextIO) -> TextIO:
-    if not isinstance(stream, io.TextIOWrapper):
-        return stream
+def _outlasting(stream: io.TextIOWrapper) -> io.TextIOWrapper:
     mode = os.fstat(stream.fileno()).st_mode
     if not (stat.S_ISFIFO(mode) or stat.S_ISSOCK(mode)):
         return stream

@@ -180,6 +180,7 @@ def without_reader(*words):
     ("words", "code"),
     [
         (("history",), ExitCode.OK),
+        (("watch",), ExitCode.OK),
         (("upgrade", "status", "--timeout", "0.1s", "--json"), ExitCode.NOT_SETTLED),
         (("upgrade", "logs", "n9"), ExitCode.NOT_FOUND),
         (("upgrade", "logs", "n1", "--follow"), ExitCode.OK),

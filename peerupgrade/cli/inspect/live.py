@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import webbrowser
+from contextlib import aclosing
 
 from peerupgrade.adapters.stdout import has_reader
 from peerupgrade.api.discovery import write_private_file
+from peerupgrade.api.endpoints import Contract
+from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, choose, connect, next_poll
@@ -71,12 +74,13 @@ async def watch(*, target: Target = DEFAULT) -> None:
     while True:
         try:
             client = connect(target, or_store=not ever)  # wait for a node that restarts
-            async for event in client.events():
-                ever = True
-                outage.end()
-                print(client.received.decode() if target.as_json else _line(event), flush=True)
-                if not has_reader():
-                    return
+            async with aclosing(client.stream(Contract.events, NoParameters())) as events:
+                async for event in events:
+                    ever = True
+                    outage.end()
+                    print(client.received.decode() if target.as_json else _line(event), flush=True)
+                    if not has_reader():
+                        return
         except (NotFoundError, UnavailableError) as error:  # the node may be starting again
             if not ever:
                 raise
