@@ -160,7 +160,10 @@ def _brief(concerns: Sequence[Concern], rollout: SeenRollout | None, is_held_up:
 def _has_right_release(concern: Concern) -> bool:
     """True for members with an older release, if the advice is to roll back the others."""
     is_older = concern.code == member_reasons.older_version.code
-    return is_older and any(way.act == Act.ROLLBACK for way in concern.ways[:1])
+    return is_older and any(
+        way.act == Act.ROLLBACK or set(way.nodes).difference(concern.subjects)
+        for way in concern.ways[:1]
+    )
 
 
 def _headline_of_members(seen: Seen, well: str) -> tuple[str, str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from collections.abc import Set as AbstractSet
 
 from msgspec.structs import replace
 
@@ -15,7 +16,9 @@ from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.ways import (
     Act,
     If,
+    Way,
     exclude,
+    run,
     start,
 )
 from peerupgrade.core.reasons.codes import Blocker, Trait
@@ -63,7 +66,23 @@ def with_missing_members(
             is_missed = member.membership is MembershipState.SERVING and not member.ephemeral
         if is_missed:
             shown.append(unreachable(name, since_ms))
-    return shown
+    absent = in_turn & (dead | cut)
+    return [_without_interruptions(one, absent, in_turn) for one in shown] if absent else shown
+
+
+def _without_interruptions(
+    blocker: Blocker, absent: AbstractSet[str], in_turn: AbstractSet[str]
+) -> Blocker:
+    """Advise no command that ends a turn only if its node answers, such as a skip.
+
+    `absent` names the members that have a turn, and do not reach the store.
+    """
+    if blocker.subject in absent:
+        return blocker.without(Act.SKIP)
+    if absent == in_turn and len(blocker.ways) > 1:
+        ways = tuple(way for way in blocker.ways if way != run(Act.ABORT, "--now"))
+        return replace(blocker, ways=ways)
+    return blocker
 
 
 def _for_the_dead(blocker: Blocker) -> Blocker:
@@ -132,7 +151,20 @@ def _with_signs(
         blocker = replace(blocker, evidence=f"{blocker.evidence}; {by_gossip}")
     if runs:
         return blocker.without(Act.EXCLUDE)
+    if not liveness.is_alive(name) and {start(name), exclude(name)} <= set(blocker.ways):
+        blocker = replace(blocker, ways=tuple(_with_fact(way, name) for way in blocker.ways))
     if member is not None and member.membership is MembershipState.AWAY:
         ways = (way.only(If.STOPPED) if way.condition == If.GONE else way for way in blocker.ways)
         return replace(blocker, ways=tuple(ways))
     return blocker
+
+
+def _with_fact(way: Way, name: str) -> Way:
+    """Say which remedy fits a host that has stopped, and which one a host that was replaced.
+
+    A new host with the same name, as from an old image, is refused, and the store keeps no note of
+    that. Starting it again would never help.
+    """
+    if way == start(name):
+        return start(name, words="start {nodes} again if {their} state directory is intact")
+    return way.to("let a new host use {their} name") if way == exclude(name) else way

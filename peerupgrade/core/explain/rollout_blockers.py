@@ -143,9 +143,23 @@ def _turns(snapshot: RolloutSnapshot, now_ms: int, liveness: Liveness) -> Iterat
             stopped = is_stopped(progress, turn)
             step = reasons.turn_step(turn, member, progress, stopped=stopped, responds=responds)
             step = _with_waiver(step, rollout, member)
+            if step.in_progress and _holds_up_rollback(snapshot, member, liveness):
+                step = reasons.died_in_turn(step, member)
             # A member that is not alive has a reason of its own.
             is_explained = drain_waits(progress) or not liveness.is_alive(turn.node)
             yield step if is_explained else _with_silence(step, turn.node, now_ms)
+
+
+def _holds_up_rollback(snapshot: RolloutSnapshot, member: Member, liveness: Liveness) -> bool:
+    """True if a member is dead in its turn, while others keep the release that is being removed.
+
+    Its machine may only be rebooting. An upgrade can wait for that, but a rollback is urgent.
+    """
+    rollout = snapshot.record.rollout
+    is_dead = liveness.of(member.id) in (Verdict.DOWN, Verdict.STOPPED)
+    has_room = len(rollout.turns) < rollout_budget(snapshot)
+    is_stalled = is_dead and rollout.takes_all_back and not has_room
+    return is_stalled and bool(pending_names(snapshot) - names_in_turn(snapshot))
 
 
 def _in_maintenance(snapshot: RolloutSnapshot, now_ms: int) -> Iterator[Blocker]:

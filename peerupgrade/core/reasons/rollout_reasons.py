@@ -364,6 +364,17 @@ def silent(step: Blocker, name: str) -> Blocker:
     return replace(step, ways=(check, *step.ways[1:]), is_overdue=True)
 
 
+def died_in_turn(step: Blocker, member: Member) -> Blocker:
+    """Return the blocker for a member that has died in its turn, and so holds up a rollback."""
+    name = member.id
+    evidence = (
+        f"{name} is down in its turn, and other nodes wait for their rollback: {step.evidence}"
+    )
+    return Blocker(
+        member_down.code, name, member.seen_at_ms, evidence, (start(name), exclude(name))
+    )
+
+
 def not_restarted(member: Member, progress: TurnProgress, rollout: Rollout) -> Blocker:
     """Return the blocker for an embedded node that has not come back from its restart."""
     name, good = member.id, rollout.last_good or progress.before

@@ -11,6 +11,7 @@ from peerupgrade.core.model.ways import Act, If, Way
 from peerupgrade.core.rollout import offers
 from peerupgrade.lab.sim.advice.following import AdviceFollower, AdviceMoments
 from peerupgrade.lab.sim.advice.operator import Operator
+from peerupgrade.lab.sim.advice.repetition import FollowedAdvice
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import ViolationError
 from peerupgrade.lab.sim.seed_plan import child
@@ -73,6 +74,7 @@ def test_each_check_fails_without_its_rule(
             follow("by hand", seed, times=4)
 
     monkeypatch.setattr(module, name, as_released)
+    monkeypatch.setattr(FollowedAdvice, "check", lambda *_: None)  # S92 could notice it first
     with pytest.raises(ViolationError, match=f"^{invariant}"):
         follow_many()
 

@@ -1,4 +1,4 @@
-"""Follows the cluster's advice from a moment of any story, and checks the outcome (S64-S67).
+"""Follows the cluster's advice from a moment of any story, and checks the outcome (S64-S67, S92).
 
 Theory of operation: while the stories of a seed play, `AdviceMoments` notes each time at which
 `why` gives advice that it has not given before. One of those moments is drawn, and its story is
@@ -35,6 +35,7 @@ from peerupgrade.core.rollout.bake_end import EndBake
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.errors import RefusedError, UnknownMemberError
 from peerupgrade.lab.sim.advice.operator import Advice, Operator
+from peerupgrade.lab.sim.advice.repetition import FollowedAdvice
 from peerupgrade.lab.sim.checks.coverage import Coverage
 from peerupgrade.lab.sim.checks.judging import require
 from peerupgrade.lab.sim.machines.kernel import Kernel
@@ -114,6 +115,7 @@ class AdviceFollower:
         self.world, self._rng, self._coverage = world, rng, coverage
         self.pairs: set[tuple[str, str, str]] = set()
         self._operator = Operator(world, is_patient=True)
+        self._followed = FollowedAdvice()
         # The remedy that was followed last, which is blamed for any harm from now on.
         self._blamed_remedy = ""
         # The rollout that ran after that remedy. A pending fault may still start another rollout,
@@ -128,8 +130,8 @@ class AdviceFollower:
     def play(self) -> None:
         """Follow the advice until the cluster is well.
 
-        Raise `ViolationError` if advice is refused (S64), leads nowhere (S65) or does harm (S66),
-        or if a screen is wrongly reassuring (S67).
+        Raise `ViolationError` if advice is refused (S64), leads nowhere (S65), does harm (S66) or
+        comes again after it was followed (S92), or if a screen is wrongly reassuring (S67).
         """
         world, operator, rng = self.world, self._operator, self._rng
         world.observe = self._observe
@@ -161,6 +163,7 @@ class AdviceFollower:
             report = operator.why()
             headline = operator.headline(report)
             self._check_reassurance(report, headline)
+            self._followed.check(operator.advice(report), world.agenda.now_s)
             # When half of the time is used up, the operator stops sitting out planned waits.
             operator.is_patient = world.agenda.now_s < end_s - _TIMEOUT_S / 2
             has_acted = self._follow_first(report)
@@ -235,6 +238,8 @@ class AdviceFollower:
         serving = self._serving()
         had = {machine: machine.version for machine in serving}
         self._operator.follow(advice.source, way)
+        self._coverage.note("S92")
+        self._followed.note(advice.source, way, self.world.agenda.now_s)
         self._blamed_rollout = self._rollout_id()
         for machine, release in had.items():
             if machine.version != release and way.act == Act.INSTALL:

@@ -227,7 +227,7 @@ class Operator:
                 newest = max(machine.version for machine in world.machines.values())
                 return world.is_bad(newest) and not world.is_repairable(self._machines(way))
             case _:
-                return way.condition not in (If.LASTS, If.OBSOLETE)
+                return way.condition not in (If.LASTS, If.OBSOLETE, If.DEPLOYED)
 
     def _machines(self, way: Way) -> list[Machine]:
         """Return the machines that a remedy is about, as far as they still exist."""
@@ -397,10 +397,13 @@ class Operator:
         """Return the store requests for a command that only the store checks."""
         members, is_confirmed = self.world.store.state.members, "--confirm-stopped" in way.arguments
         if way.act == Act.EXCLUDE:
-            gone = (members[name] for name in way.nodes if name in members and self._is_gone(name))
+            # A stopped node that is expected back is no member, but can be excluded, too.
+            numbers = {node.id: 0 for node in self.world.store.state.stopped}
+            numbers |= {member.id: member.incarnation for member in members.values()}
             return [
-                requests.Exclude(member.id, _BY, "gone", is_confirmed, member.incarnation)
-                for member in gone
+                requests.Exclude(name, _BY, "gone", is_confirmed, numbers[name])
+                for name in way.nodes
+                if name in numbers and self._is_gone(name)
             ]
         if way.act == Act.RETURN_SLOT:
             outcome = requests.SlotOutcome(way.arguments[0].removeprefix("--"))
