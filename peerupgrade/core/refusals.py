@@ -30,6 +30,7 @@ from peerupgrade.core.model.ways import (
     start,
     wait,
 )
+from peerupgrade.errors import RefusedError
 
 VERSION_RULES = (
     Rule.INSTALLED_BELOW_ACTING,
@@ -39,9 +40,10 @@ VERSION_RULES = (
     Rule.DOWNGRADE_UNCONFIRMED,
 )
 # Two applications that share a store and keep the default name meet in one cluster.
-_OWN_CLUSTER = (
-    "if this is another application, give it a name of its own with the setting cluster. Otherwise,"
+_OTHER_APPLICATION = (
+    "if this is another application, give it a name of its own with the setting cluster"
 )
+_OWN_CLUSTER = f"{_OTHER_APPLICATION}. Otherwise,"
 
 
 def refusal_error(
@@ -56,10 +58,13 @@ def refusal_error(
     rule, record = refused.rule, refused.view.record
     if rule in VERSION_RULES:
         message, way = version_message(rule, record, f"node {node_id!r}", installed, lowest)
+        ways = [replace(way, nodes=(node_id,))]
         if record is not None and have_nothing_in_common(scheme, record.scheme):
             message += ", and the node has none of the cluster's changes"
-            way = fix(f"{_OWN_CLUSTER} {way.words}")
-        return Refusal(message, rule, replace(way, nodes=(node_id,)))
+            # This comes last, because it would let an old release of the same application serve
+            # beside data that it cannot read.
+            ways.append(fix(_OTHER_APPLICATION, node_id))
+        return Refusal(message, rule, *ways)
     if rule == Rule.FORMAT_MISSING and unreadable is not None:
         message, way = format_message(installed, unreadable)
         return Refusal(f"node {node_id!r} is not admitted: {message}", rule, way)
@@ -90,6 +95,13 @@ def may_be_foreign(scheme: str, record: ClusterRecord) -> bool:
     upgrades = (upgrade for upgrade in (record.upgrade, record.completion) if upgrade is not None)
     was_previous = any(upgrade.before == "0" for upgrade in upgrades)
     return not was_previous and have_nothing_in_common(scheme, record.scheme)
+
+
+def with_way_back(error: RefusedError, words: str) -> RefusedError:
+    """Return the refusal of an old release with the way back to it as its second remedy."""
+    first, *others = error.ways if isinstance(error, Refusal) else (fix(error.hint),)
+    hint = "; or, ".join(map(str, (first, words, *others)))
+    return RefusedError(error.message, rule=error.rule, hint=hint)
 
 
 def _level_refusal(rule: str, node_id: str, record: ClusterRecord | None) -> Refusal:

@@ -12,6 +12,8 @@ from peerupgrade.core.model.record import CompletedUpgrade, Downgrade
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
+from peerupgrade.core.raising.downgrade import RequestDowngrade
+from peerupgrade.core.rollout.commands import PauseRollout
 from peerupgrade.core.rollout.downgrade import StartDowngrade
 from peerupgrade.errors import ExitCode
 from tests.core.builders import are_down
@@ -170,3 +172,60 @@ def test_a_token_that_may_abort_may_roll_a_rollout_back_and_no_more(run, node, m
         in_rollout(node)
         assert run("rollback", "2.0", "--yes", "--server", url)[0] == ExitCode.OK
     assert [asked.rollback for asked in node.asked] == [True]
+
+
+def test_the_preview_says_how_to_keep_the_newer_release_from_returning(run, node):
+    out = " ".join(run("rollback", "1.0")[1].split())
+    assert "one node may get the newer release back" in out
+    command = out.partition("prevent that with peerupgrade ")[2].split()[:4]
+    assert (run(*command)[0], type(node.asked[0])) == (ExitCode.OK, PauseRollout)
+
+
+AUTOMATIC = EndedRollout("3.9", V("3.0"), 10, 20, rollback=True, cause="n1 has crashed")
+TO_2 = CompletedUpgrade("1.0", "2.0", 1, 2)
+
+
+def test_after_an_automatic_rollback_it_asks_for_a_version(run, node):
+    node.knows(
+        record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=TO_2, rollout_end=AUTOMATIC)
+    )
+    code, _, err = run("rollback", "--yes")
+    assert (code, node.asked) == (ExitCode.USAGE, [])
+    assert "3.0 is gone already" in err
+    assert run(*err.partition("version: peerupgrade ")[2].split(), "--yes")[0] == ExitCode.OK
+    assert [one.version for one in node.asked] == [V("1.0")]
+
+
+@pytest.mark.parametrize(
+    ("ended", "completion", "installed", "target"),
+    [
+        pytest.param(replace(AUTOMATIC, cause=""), TO_2, "2.0", "1.0", id="it was ordered"),
+        pytest.param(
+            AUTOMATIC, CompletedUpgrade("1.0", "2.0", 30, 40), "2.0", "1.0", id="deployed"
+        ),
+        pytest.param(AUTOMATIC, TO_2, "3.0", "2.0", id="a host was missed"),
+    ],
+)
+def test_otherwise_the_default_stays(run, node, ended, completion, installed, target):
+    record = replace(AT_NEWEST_LEVEL, upgrade=None, completion=completion, rollout_end=ended)
+    members = MEMBERS_AT_2 | {"n2": replace(MEMBERS_AT_2["n2"], installed=V(installed))}
+    node.knows(record=record, members=members)
+    assert run("rollback", "--yes")[0] == ExitCode.OK
+    assert [one.version for one in node.asked] == [V(target)]
+
+
+@pytest.mark.parametrize(
+    ("ephemeral", "words", "asked"),
+    [
+        ("n1 n2", ("1.0",), [RequestDowngrade]),
+        ("n1", ("1.0",), [StartDowngrade]),
+        ("n1 n2", (), []),
+    ],
+)
+def test_only_a_named_version_lowers_the_version_for_containers(run, node, ephemeral, words, asked):
+    members = {
+        name: replace(one, ephemeral=name in ephemeral) for name, one in MEMBERS_AT_2.items()
+    }
+    node.knows(record=replace(AT_NEWEST_LEVEL, upgrade=None, completion=TO_2), members=members)
+    run("rollback", *words, "--yes")
+    assert list(map(type, node.asked)) == asked

@@ -181,3 +181,12 @@ def test_waiting_is_advised_while_a_platform_or_a_downgrade_may_help():
     seen = cluster(put_back("a", changed_at_ms=NOW_MS), member("b", "2.0"))
     falling = replace(seen.record, downgrade=start_downgrade(seen, BACK).downgrade)
     assert just_put_back(replace(seen, record=falling)).in_progress
+
+
+@pytest.mark.parametrize(
+    ("ephemeral", "command"), [("ab", "rollback 1.0"), ("a", "downgrade start 1.0"), ("", None)]
+)
+def test_serving_containers_do_not_hide_the_way_back(ephemeral, command):
+    serving = [member(name, "2.0", ephemeral=name in ephemeral) for name in "ab"]
+    remedy = refused_release(cluster(*serving, refused_release=REFUSED), NOW_MS)[2]
+    assert f"peerupgrade {command}," in remedy if command else "peerupgrade" not in remedy

@@ -95,7 +95,7 @@ async def test_an_unhealthy_program_keeps_a_change_from_becoming_active(cluster)
 async def test_a_late_rollback_is_told_the_command_and_why_that_is_unsafe(cluster):
     new = await deployed(cluster)
     await new.wait_migrated("cents", 1000)
-    with pytest.raises(peerupgrade.RefusedError, match="run: peerupgrade downgrade start titles"):
+    with pytest.raises(peerupgrade.RefusedError, match="run: peerupgrade rollback titles --yes"):
         await start(cluster, "old", OLD)
     await cluster.crash("old")
     await start(cluster, "strict", NEW, lowest_supported="cents")
@@ -172,7 +172,7 @@ async def test_an_old_release_stops_serving_when_it_learns_that_it_is_too_old(cl
     with pytest.raises(peerupgrade.SuspendedError):
         await answers(old, "titles", fallback=True)
     assert "installed titles, the cluster acts at cents" in caplog.text
-    assert "peerupgrade downgrade start titles --cluster" in caplog.text
+    assert "peerupgrade rollback titles --cluster" in caplog.text
     await cluster.downgrade("titles")
     await cluster.advance(seconds=3)
     assert await answers(old, "titles")

@@ -15,7 +15,7 @@ async def test_another_application_is_not_told_to_downgrade_the_cluster(cluster,
     await cluster.start("shop", changes=["titles"], ephemeral=True)
     with pytest.raises(RefusedError, match="a name of its own") as refusal:
         await cluster.start("billing", changes=changes, ephemeral=True)
-    assert "downgrade" not in str(refusal.value)
+    assert not re.search("downgrade|rollback", str(refusal.value))
 
 
 async def test_the_release_before_the_first_change_is_told_its_way_back(cluster):
@@ -23,7 +23,7 @@ async def test_the_release_before_the_first_change_is_told_its_way_back(cluster)
     await cluster.start("new", changes=["titles"], ephemeral=True)
     await cluster.stop("old", leave=True)
     await cluster.advance(minutes=16)
-    with pytest.raises(RefusedError, match=r"a name of its own.*downgrade start 0"):
+    with pytest.raises(RefusedError, match=r"rollback 0 --yes.*a name of its own"):
         await cluster.start("old", changes=[], ephemeral=True)
 
 

@@ -202,7 +202,7 @@ const ACTIONS = {
   resume: ["Resume the rollout", "v1/upgrade/resume", "The next nodes are taken down.", REASON],
   abort: ["Abort the rollout", "v1/upgrade/abort", "It ends once the nodes that are down are back. Every node keeps the release that it has.", REASON],
   retry: ["Retry the failed step", "v1/upgrade/retry", "The node runs the step again.", REASON],
-  rollback: ["Roll back all nodes", "v1/downgrade/start", "Every node returns to this release. A rollout that is in progress is aborted.",
+  rollback: ["Roll back all nodes", "v1/downgrade/start", "Every node returns to this release. A rollout that is in progress is aborted. If this release fails and no node serves, one node may get the newer release back, so pause the rollout before you restore a database.",
     { name: "version", label: "Version to return to", required: true }, { name: "install", type: "hidden", value: true }, REASON],
   skip: ["Skip the node", "v1/upgrade/skip", "The rollout goes on without it. It holds back the acting version until it is upgraded.", REASON],
   exclude: ["Exclude the member", "v1/exclude", "The cluster no longer waits for it. It returns only as a new member. This neither stops nor drains its program, which may still be serving after its agent has stopped.",

@@ -118,9 +118,9 @@ async def start(
     chosen = choose(target)
     client = chosen.client
     cluster = await client.cluster()
-    if await _has_requested(client, cluster, version):
+    if await has_requested(client, cluster, version):
         requested: ClusterRecord = cluster
-    elif await _has_gone_back(client, cluster, version):
+    elif await has_gone_back(client, cluster, version):
         return await _repeat(client, cluster, target, wait=wait)
     else:
         if convert_back and not target.as_json:
@@ -146,13 +146,13 @@ async def start(
     return ExitCode.NOT_SETTLED
 
 
-async def _has_requested(client: Client, cluster: Cluster, version: str) -> bool:
+async def has_requested(client: Client, cluster: Cluster, version: str) -> bool:
     """True if this very downgrade awaits the master's decision."""
     asked = cluster.downgrade if cluster.live is not False else None
     return asked is not None and await is_same_version(client, asked.version, version)
 
 
-async def _has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
+async def has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
     """True if a downgrade has made this the acting version, and it is not about to rise again."""
     if cluster.live is False or cluster.verified is False or cluster.downgrade is not None:
         return False
@@ -193,7 +193,7 @@ async def _repeat(client: Client, cluster: Cluster, target: Target, *, wait: boo
 
 async def _finish(client: Client, version: str, target: Target, *, convert_back: bool) -> int:
     """Print the outcome of a downgrade, once its records are converted back."""
-    failure = await _conversion_failure(client, version) if convert_back else ""
+    failure = await conversion_failure(client, version) if convert_back else ""
     success = f"all nodes operate at {version}, and the acting version is held"
     if convert_back:
         success += f". Now deploy {version}, and only then end the hold with peerupgrade release"
@@ -203,7 +203,7 @@ async def _finish(client: Client, version: str, target: Target, *, convert_back:
     return ExitCode.NOT_SETTLED if failure else ExitCode.OK
 
 
-async def _conversion_failure(client: Client, version: str) -> str:
+async def conversion_failure(client: Client, version: str) -> str:
     """Wait while records are converted back, and return why that has not succeeded, or ""."""
     cluster = await client.cluster()
     shown_s = time.monotonic()

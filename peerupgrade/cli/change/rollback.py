@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Annotated, Any
 
@@ -13,12 +13,13 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.rollout_goal import Goal, goal_of
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
-from peerupgrade.cli.change import downgrade
+from peerupgrade.cli.change import downgrade, rollback_containers
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import author, flag, option
 from peerupgrade.cli.options.strategy import AS_IT_IS, ChosenStrategy
 from peerupgrade.cli.options.target import ChosenNode, choose, next_poll
+from peerupgrade.cli.options.versions import is_newer
 from peerupgrade.cli.terminal.assessment import (
     assess_beside,
     print_as_messages,
@@ -30,6 +31,7 @@ from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pai
 from peerupgrade.cli.terminal.values import plain
 from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.outcome import is_outdated
+from peerupgrade.core.model.rollout_kinds import RolloutOutcome
 from peerupgrade.errors import ConfigError, ExitCode, RefusedError
 
 
@@ -44,6 +46,10 @@ class RollbackScope(NodeScope):
 
 
 _EVERY_NODE = RollbackScope()
+_MAY_RETURN = (  # R82
+    "if {version} fails and no node serves, one node may get the newer release back; before you"
+    " restore a database, prevent that with peerupgrade upgrade pause --reason restore"
+)
 
 
 @command("rollback", responds="upgrade")
@@ -60,8 +66,9 @@ async def rollback(
     """Return to an older version, during an upgrade or after it.
 
     The default is the last good release while a rollout or an upgrade is unfinished, and otherwise
-    the version before the last upgrade. Name the version to make the command safe to repeat. It
-    first shows what it would do, or everything that forbids it, each with a remedy.
+    the version before the last upgrade. After an automatic rollback, it asks for a version instead.
+    Name the version to make the command safe to repeat. It first shows what it would do, or
+    everything that forbids it, each with a remedy.
 
     A rollout is rolled back without its waiting times: first the broken nodes, then the others in
     reverse order. Otherwise, nothing changes before every node has prepared the older version, for
@@ -73,14 +80,19 @@ async def rollback(
     convert them back before the first one is taken down. Until they have, `peerupgrade upgrade
     abort` returns to the newer version.
 
-    A node without an install step is drained, and serves again only once you have installed the
-    version on it. If another tool deploys your nodes, use `peerupgrade downgrade start` instead.
+    If you name the version, and all members with a newer one are ephemeral, the command installs
+    nothing. It lowers the acting version and holds it, so that your platform can deploy the older
+    release. Afterwards, end the hold with `peerupgrade release`.
+
+    Any other node without an install step is drained, and serves again only once you have installed
+    the version on it. If another tool deploys such nodes, use `peerupgrade downgrade start`.
 
     If you have installed the version by hand already, so that no node serves, the command only
     lowers the acting version. If those nodes have exited, add --store, and start them afterwards.
 
     The exit code is 5 if something forbids it. With --wait it is 0 once the nodes have the version,
-    also in a repetition, and 5 if the rollout pauses, is aborted or outlasts --timeout.
+    also in a repetition, and 5 if the rollout pauses, is aborted or outlasts --timeout. With
+    ephemeral nodes, it is 0 once the older release may serve.
 
     Examples:
         peerupgrade rollback 1.0
@@ -90,12 +102,18 @@ async def rollback(
     client = node.client
     skip, strategy = await scope.left_out(client), chosen.given() or None
     before = await client.upgrade()
+    if not version:
+        await _check_not_rolled_back(client, before)
     good = before.rollback_to or await _default_of_older_node(client, before, version)
-    version = version or good
+    is_named, version = bool(version), version or good
     now = scope.now and before.rollback_to is not None  # an older node would refuse the field
     asked: dict[str, Any] = {"version": version, "skip": skip, "strategy": strategy, "now": now}
     asked["convert_back"] = scope.convert_back
     plan = await client.plan_downgrade(**asked, install=True)
+    if is_named and await rollback_containers.is_repeated(client, plan):
+        return await rollback_containers.follow(node, control, version)
+    if is_named and plan.lowers and rollback_containers.has_newer_containers(plan):
+        return await _roll_back_containers(node, before, version, scope, control)
     running = before.rollout
     # Older nodes, and tokens with the scope `operate`, allow this only as an abort.
     is_abort = running is not None and running.kind.can_be_rolled_back and not running.rollback
@@ -110,12 +128,9 @@ async def rollback(
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
             return code
-    _print_preview(plan, await assess_beside(client, before), control, asks=not scope.yes)
-    if not (plan.ok or control.as_json):
-        return ExitCode.NOT_SETTLED
-    if not (scope.yes or is_confirmed("Roll back?", may_ask=not control.as_json)):
-        print_message("nothing was changed")
-        return ExitCode.OK
+    _print_preview(plan, _steps(plan), await assess_beside(client, before), scope, control)
+    if (code := _declined(plan, scope, control)) is not None:
+        return code
     by, message = author(control.by), f"the rollback to {version} started"
     try:
         requested = await client.start_downgrade(
@@ -138,6 +153,56 @@ async def rollback(
     earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
     goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
     return await _finish(control, client, version, message, goal)
+
+
+async def _roll_back_containers(
+    node: ChosenNode, before: Upgrade, version: str, scope: RollbackScope, control: Control
+) -> int:
+    """Show what lowering only the acting version would do, and do it."""
+    client, convert_back = node.client, scope.convert_back
+    plan = await client.plan_downgrade(version=version, convert_back=convert_back)
+    steps = rollback_containers.preview_lines(plan)
+    _print_preview(plan, steps, await assess_beside(client, before), scope, control)
+    if (code := _declined(plan, scope, control)) is not None:
+        return code
+    return await rollback_containers.lower(node, control, version, convert_back=convert_back)
+
+
+def _declined(plan: DowngradePlan, scope: RollbackScope, control: Control) -> int | None:
+    """Return the exit code if the plan or the operator says no; None if the rollback may begin."""
+    if not (plan.ok or control.as_json):
+        return ExitCode.NOT_SETTLED
+    if not (scope.yes or is_confirmed("Roll back?", may_ask=not control.as_json)):
+        print_message("nothing was changed")
+        return ExitCode.OK
+    return None
+
+
+async def _check_not_rolled_back(client: Client, upgrade: Upgrade) -> None:
+    """Raise `ConfigError` if an automatic rollback has done what a rollback by default is for.
+
+    Whoever answers the alarm means the release that has failed. The default would be the release
+    before the one that works.
+    """
+    last = upgrade.last_rollout
+    if upgrade.rollout or not (last and last.outcome == RolloutOutcome.ROLLED_BACK and last.cause):
+        return
+    cluster = await client.cluster()
+    latest = cluster.upgrade or cluster.last_upgrade
+    if latest is not None and (latest.started_at_ms or 0) > (last.ended_at_ms or 0):
+        return  # another release was deployed since, without a rollout
+    for installed in cluster.members_by_installed:
+        if not await is_newer(client, last.version, installed):
+            return  # the rollback has missed a member, which the default takes back
+    target = upgrade.rollback_to
+    if target and (await client.plan_downgrade(version=target, install=True)).gives_up:
+        return  # a member still has a partial installation
+    further = f"peerupgrade rollback {plain(target or 'VERSION')}"
+    raise ConfigError(
+        f"{plain(last.version)} is gone already, because its rollout was rolled back automatically;"
+        " nothing was changed",
+        hint=f"to go back even further, name the version: {further}",
+    )
 
 
 async def _is_lowered(node: ChosenNode, plan: DowngradePlan, downgrades: int) -> bool:
@@ -190,26 +255,32 @@ async def _default_of_older_node(client: Client, upgrade: Upgrade, version: str)
 
 
 def _print_preview(
-    plan: DowngradePlan, assessment: Assessment, control: Control, *, asks: bool
+    plan: DowngradePlan,
+    steps: Iterable[tuple[str, str]],
+    assessment: Assessment,
+    scope: RollbackScope,
+    control: Control,
 ) -> None:
     """Print what the rollback would do. With --json, only the warnings appear, on stderr."""
     warnings = [("warning", plain(text)) for text in plan.warnings]
     warnings += warning_lines(assessment.problems, told=" ".join(plan.warnings))
-    is_said_at_end = control.waits and plan.ok and not asks
-    unchecked = [] if is_said_at_end else list(unchecked_lines(assessment))
+    is_said_at_end = control.waits and plan.ok and scope.yes
+    remarks = [] if is_said_at_end else list(unchecked_lines(assessment))
+    if plan.ok and plan.order:
+        remarks.append(("outage", _MAY_RETURN.format(version=plain(plan.version))))
     if control.as_json:
-        print_as_messages((*warnings, *unchecked))
+        print_as_messages((*warnings, *remarks))
         return
-    print_pairs((*_lines(plan), *warnings))
-    print_pairs(unchecked)
+    verdict = "rollback", f"to {plain(plan.version)}: {downgrade.verdict_text(plan)}"
+    print_pairs((verdict, *steps, *_data_lines(plan), *warnings))
+    print_pairs(remarks)
     downgrade.print_obstacles(plan)
     if plan.ok:
         print()
 
 
-def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
+def _steps(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
     version = plain(plan.version)
-    yield "rollback", f"to {version}: {downgrade.verdict_text(plan)}"
     if plan.gives_up:
         yield "at once", f"the rollout to {plain(plan.gives_up)} is aborted"
     installs_nothing = plan.ok and plan.lowers and not plan.order
@@ -225,6 +296,10 @@ def _lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
         yield "then", f"{', '.join(map(plain, plan.order))} get {version}, in this order"
     if plan.strategy is not None and (plan.ok or plan.order) and not installs_nothing:
         yield "strategy", strategy_text(strategy_of(plan.strategy))
+
+
+def _data_lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
+    version = plain(plan.version)
     yield from downgrade.conversion_lines(plan)
     if plan.conversions:
         yield "data", "what programs store elsewhere is not checked"

@@ -9,11 +9,13 @@ from peerupgrade.core.explain.older_everywhere import rollback_remedy
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.schemes import last_listed
-from peerupgrade.core.model.snapshot import REFUSAL_MS, Snapshot, is_formed
+from peerupgrade.core.model.snapshot import REFUSAL_MS, FormedSnapshot, Snapshot, is_formed
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import fix, in_words
-from peerupgrade.core.raising.downgrade import conversion_advice
-from peerupgrade.core.refusals import format_message
+from peerupgrade.core.raising.downgrade import conversion_advice, obstacles
+from peerupgrade.core.refusals import format_message, may_be_foreign
 from peerupgrade.core.rollout.downgrade import refused_as_old
+from peerupgrade.core.rollout.members import are_all_ephemeral, takes_part
 
 
 def refused_release(
@@ -37,9 +39,8 @@ def refused_release(
     if is_formed(snapshot) and (older := refused_as_old(snapshot)):
         back = rollback_remedy(older, snapshot, liveness.is_alive)
         remedy = in_words((back, fix(remedy))) if back else remedy
-        advice = conversion_advice(snapshot, older, f"peerupgrade downgrade start {older}")
-        if advice and not back:
-            remedy += f"; or, to return to {older}, {advice}"
+        if not back and (advice := _way_back(snapshot, older)):
+            remedy += f"; or, to return to {older}{advice}"
     elif refused.rule == Rule.INSTALLED_BELOW_ACTING:
         remedy = "start the node again, because the acting version has been lowered since"
     evidence = (
@@ -47,3 +48,24 @@ def refused_release(
         f" {max(0, now_ms - refused.at_ms) // 1000} s ago, because {why}"
     )
     return refused.id, evidence, f"{remedy}; the node's own error says more"
+
+
+def _way_back(snapshot: FormedSnapshot, older: Version) -> str:
+    """Say what would admit an older release while members still serve with a newer one; or "".
+
+    A platform keeps the newer containers until an older one is ready, so they prove nothing about
+    what operators want. A refused host among serving hosts is merely outdated.
+    """
+    record = snapshot.record
+    newer = [member for member in snapshot.members.values() if member.installed > older]
+    # A rollback would drain the hosts, which another tool may deploy.
+    words = "rollback" if are_all_ephemeral(newer) else "downgrade start"
+    command = f"peerupgrade {words} {older}"
+    if advice := conversion_advice(snapshot, older, command):
+        return f", {advice}"
+    no_changes = record.scheme.partition("\n")[0]
+    if all(map(takes_part, newer)) or (older.text == "0" and may_be_foreign(no_changes, record)):
+        return ""
+    if found := obstacles(snapshot, older):
+        return f", `{command}` is needed, but is refused because {found[0].evidence}"
+    return f": {command}, and then deploy {older}"

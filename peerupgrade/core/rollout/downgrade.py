@@ -257,7 +257,9 @@ def rollout_obstacles(snapshot: Snapshot, command: StartDowngrade) -> list[Obsta
         )
         if version < record.acting:
             flags = " --convert-back --wait" if command.converts_back else ""
-            way = fix(f"run `peerupgrade downgrade start {version}{flags}`").before(way)
+            # Older command lines, and callers of the API, get this refusal for a named version.
+            older = f"up to release 0.5.0, `peerupgrade downgrade start {version}{flags}`"
+            way = fix(f"run `peerupgrade rollback {version}{flags}` ({older})").before(way)
         found.append(Obstacle(Rule.EPHEMERAL, ephemeral_text(names), (way,)))
     elif {member.id for member in newer if takes_part(member)} <= set(command.skip):
         evidence = f"no node has a newer version than {version}"

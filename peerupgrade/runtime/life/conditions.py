@@ -32,12 +32,12 @@ from peerupgrade.core.refusals import (
     other_store_error,
     refusal_error,
     version_message,
+    with_way_back,
 )
 from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.driving.driver import Driver, Ports
 from peerupgrade.runtime.driving.waiters import Waiters, finishes_within, is_answered_within
 from peerupgrade.runtime.life.failed_start import (
-    downgrade_command,
     forming_warning,
     late_rollback,
     no_election,
@@ -228,12 +228,18 @@ class NodeConditions:
                 and membership.refusal is not None
                 and is_barred_from_serving(membership)
             ):
-                trouble = f"does not serve: {self._refusal_error(membership.refusal)}"
+                error = self._refusal_error(membership.refusal)
                 record = membership.refusal.view.record
                 is_own = record is not None and not may_be_foreign(config.scheme, record)
                 if is_own and membership.rule == Rule.INSTALLED_BELOW_ACTING:
-                    command = downgrade_command(config, self._cluster)
-                    trouble += f"; or return to this release, if that is still safe: {command}"
+                    command = rollback_command(config, self._cluster)
+                    way_back = (
+                        f"to return to this release, if that is still safe: {command} (with"
+                        " `downgrade start` instead of `rollback` if another tool deploys members"
+                        " that are not ephemeral)"
+                    )
+                    error = with_way_back(error, way_back)
+                trouble = f"does not serve: {error}"
             elif membership.store_failure and (config.ephemeral or membership.is_unconfirmed):
                 trouble = f"serves without its store: {membership.store_failure}"
         # The failure of a store names the request, and a full store answers some requests.

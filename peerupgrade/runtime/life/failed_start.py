@@ -14,7 +14,8 @@ from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.raising.blockers import JOINS_MS, verify_blockers
 from peerupgrade.core.raising.downgrade import conversion_advice, obstacles
-from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign
+from peerupgrade.core.refusals import VERSION_RULES, may_be_foreign, with_way_back
+from peerupgrade.core.rollout.members import takes_part
 from peerupgrade.errors import RefusedError, UnavailableError
 from peerupgrade.settings import Settings
 
@@ -54,7 +55,7 @@ def no_election(name: str, failures: Sequence[Failed]) -> UnavailableError:
     )
 
 
-def downgrade_command(config: NodeConfig, cluster: str) -> str:
+def _downgrade_command(config: NodeConfig, cluster: str) -> str:
     """Return the command that lowers the acting version to the release that this node has."""
     return f"peerupgrade downgrade start {config.installed} {_target(config, cluster)}"
 
@@ -62,6 +63,11 @@ def downgrade_command(config: NodeConfig, cluster: str) -> str:
 def rollback_command(config: NodeConfig, cluster: str) -> str:
     """Return the command that takes the whole cluster back to the release that this node has."""
     return f"peerupgrade rollback {config.installed} {_target(config, cluster)}"
+
+
+def _container_command(config: NodeConfig, cluster: str) -> str:
+    """Return the command that admits this container. It is often run where no terminal can ask."""
+    return f"peerupgrade rollback {config.installed} --yes {_target(config, cluster)}"
 
 
 def _target(config: NodeConfig, cluster: str) -> str:
@@ -80,21 +86,24 @@ def late_rollback(
     """Add the command for a downgrade, and its obstacles, to the refusal of an old release."""
     if snapshot.record is not None and may_be_foreign(config.scheme, snapshot.record):
         return error  # the command would turn off the changes of another application
-    # A rollback leaves no hold behind. But it would install the release on the newer members, and
-    # only agents are expected to have a step for that.
-    has_newer = any(member.installed > config.installed for member in snapshot.members.values())
-    is_deployed = config.ephemeral or config.bake_ms or (config.has_own_program and has_newer)
-    command = (downgrade_command if is_deployed else rollback_command)(config, cluster)
+    # A rollback would install the release on the newer members, unless they are ephemeral. Only
+    # agents are expected to have a step for that.
+    newer = [member for member in snapshot.members.values() if member.installed > config.installed]
+    is_deployed = config.ephemeral or config.bake_ms or (config.has_own_program and newer)
+    command = (_downgrade_command if is_deployed else rollback_command)(config, cluster)
+    # Nodes of the newer release do the conversion, and a rollback would then drain embedded ones.
+    lowering = _downgrade_command(config, cluster) if config.has_own_program else command
+    if config.ephemeral and not any(map(takes_part, newer)):
+        # A conversion can lose fields, so its command shows them and asks.
+        command, lowering = _container_command(config, cluster), rollback_command(config, cluster)
     evidence = "; ".join(obstacle.evidence for obstacle in obstacles(snapshot, config.installed))
     when = " while a newer node answers commands" if _is_local(config) else ""
     way_back = f"to return to this release{when}, run: {command}"
-    # Nodes of the newer release do the conversion, and a rollback would then drain embedded ones.
-    lowering = downgrade_command(config, cluster) if config.has_own_program else command
     if evidence and (advice := conversion_advice(snapshot, config.installed, lowering)):
         way_back = f"to return to this release, {advice} (without that, it is unsafe: {evidence})"
     elif evidence:
         way_back = f"`{command}` would admit this release, but is refused as unsafe: {evidence}"
-    return RefusedError(error.message, rule=error.rule, hint=f"{error.hint}; or, {way_back}")
+    return with_way_back(error, way_back)
 
 
 def start_over_hint(rule: str, settings: Settings) -> str:
