@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
 from typing import Any, Generic, Literal, ParamSpec, Protocol, Self, TypeVar, get_origin, overload
 from urllib.parse import quote, urlencode
 
@@ -25,7 +25,7 @@ class Caller(Protocol):
     async def call(self, endpoint: Endpoint[Any, Q, R], request: Q) -> R:
         """Send a request to an endpoint of the node, and return the decoded response."""
 
-    def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncIterator[R]:
+    def stream(self, endpoint: Endpoint[Any, Q, R], request: Q) -> AsyncGenerator[R]:
         """Send a request to a streaming endpoint of the node, and yield each decoded event."""
 
 
@@ -140,7 +140,7 @@ class Stream(Endpoint[P, Q, R]):
     @overload
     def __get__(self, caller: None, owner: type) -> Self: ...
     @overload
-    def __get__(self, caller: Caller, owner: type) -> Callable[P, AsyncIterator[R]]: ...
+    def __get__(self, caller: Caller, owner: type) -> Callable[P, AsyncGenerator[R]]: ...
     def __get__(self, caller: Caller | None, owner: type) -> Any:
         if caller is None:
             return self

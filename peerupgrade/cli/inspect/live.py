@@ -8,8 +8,6 @@ from contextlib import aclosing
 
 from peerupgrade.adapters.stdout import has_reader
 from peerupgrade.api.discovery import write_private_file
-from peerupgrade.api.endpoints import Contract
-from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.status import Event
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.target import DEFAULT, AskedNode, Target, choose, connect, next_poll
@@ -74,7 +72,7 @@ async def watch(*, target: Target = DEFAULT) -> None:
     while True:
         try:
             client = connect(target, or_store=not ever)  # wait for a node that restarts
-            async with aclosing(client.stream(Contract.events, NoParameters())) as events:
+            async with aclosing(client.events()) as events:
                 async for event in events:
                     ever = True
                     outage.end()
