@@ -58,7 +58,8 @@ async def hold(
     target.print_outcome(
         client, f"the acting version is held at {plain(cluster.acting)} until {end}"
     )
-    _print_changes(before, cluster, owner, [one for one in cluster.all_holds if one != own])
+    _print_ended(before, cluster, owner)
+    _print_remaining(target, [one for one in cluster.all_holds if one != own])
 
 
 @command("release", responds="release")
@@ -85,19 +86,21 @@ async def release(
     is_idle = cluster.holds is not None and cluster.all_holds == before.all_holds != ()
     nothing = f"the hold of {plain(owner or caller)} has ended already, so nothing is released"
     target.print_outcome(client, nothing if is_idle else "the hold is released")
-    _print_changes(before, cluster, owner or caller, cluster.all_holds)
+    _print_ended(before, cluster, owner or caller)
+    _print_remaining(target, cluster.all_holds)
 
 
-def _print_changes(
-    before: ClusterRecord, after: ClusterRecord, owner: str, remaining: Iterable[Hold]
-) -> None:
-    """Say whose holds a command has ended besides those of `owner`, and which ones remain."""
+def _print_ended(before: ClusterRecord, after: ClusterRecord, owner: str) -> None:
+    """Say whose holds a command has ended besides those of `owner`."""
     why = "" if after.holds is not None else ", because this node's peerupgrade keeps only one"
     for hold in before.all_holds:
         is_own = f"{hold.by} (".startswith(f"{owner} (")  # a node appends the name of a token
         if not is_own and hold not in after.all_holds:
             print_message(f"this has ended the hold of {_described(hold)}{why}")
-    for hold in remaining:
+
+
+def _print_remaining(target: Target, holds: Iterable[Hold]) -> None:
+    for hold in () if target.as_json else holds:  # the JSON has them
         end = f"peerupgrade release --owner {shell_word(hold.by)}"
         print_message(f"the version is still held by {_described(hold)}; to end that: {end}")
 
