@@ -68,6 +68,7 @@ async def site(pages, seen=None):
         ({"/a": "/a/", "/a/": 200}, True, "status 301 to /a/, then status 200"),
         ({"/a": "/a/", "/a/": 500}, False, "status 301 to /a/, then status 500"),
         ({"/a": "b", "/b": "c", "/c": 503}, False, "status 301 to b and 1 more, then status 503"),
+        ({"/a": "/login", "/login": 200}, True, "?status 301 to /login, then status 200"),
         ({"/a": "/b", "/b": 403}, True, "?status 301 to /b, then status 403"),
         ({"/a": "/a"}, True, "?status 301, a redirect to /a, in a loop"),
         ({"/a": 304}, True, "?status 304"),

@@ -638,3 +638,10 @@ def test_a_finished_rollout_is_no_success_while_its_program_fails(node, for_ms, 
     knows(node, None, n1=n1, rollout_end=EndedRollout("4.12", V("2.0"), 1, 2, skipped=skipped))
     verdict = judge(Goal("4.12"), upgrade_response(node.the_report, None))
     assert (verdict and not verdict.failure) is succeeds
+
+
+def test_a_rollback_names_the_hosts_that_have_skipped_the_prepare_step(node, run):
+    ended = EndedRollout("4.12", V("2.0"), 1, 2, rollback=True, unprepared=("n1", "n2"))
+    knows(node, None, rollout_end=ended)
+    said = " ".join(run("upgrade", "status")[1].split())
+    assert "prepare skipped on n1 and n2; the files that were installed there are not" in said

@@ -72,7 +72,9 @@ def test_only_a_version_probe_shows_that_an_install_step_restarts_the_program():
 def test_a_probe_that_passes_on_a_redirect_checks_nothing():
     blind = answering("status 301, a redirect to https://shop/", proves_nothing=True)
     (text,) = unchecked(agent(evidence="asked", health=blind))
-    assert text.endswith("on a, because health_url gets only " + blind.answers[0].text)
+    assert text.endswith(
+        "on a, because health_url misses its page and gets " + blind.answers[0].text
+    )
 
 
 def test_a_program_without_an_answer_yet_is_not_checked_unless_it_has_its_turn():

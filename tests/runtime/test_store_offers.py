@@ -1,5 +1,7 @@
 """`doctor` beside a server that runs no scripts for subscribers, which a proxy imitates."""
 
+from contextlib import aclosing
+
 import pytest
 
 from peerupgrade.adapters.embedded.binary import find_server
@@ -38,3 +40,14 @@ async def test_a_server_that_refuses_scripts_after_a_subscription_is_an_error(tm
         assert await errors_at(port_of(server)) == []
         (text,) = await errors_at(proxy.port)
         assert "no scripts on a connection that has subscribed" in text
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(("channels", "count"), [("resetchannels", 1), ("&pu:*", 0)])
+async def test_a_user_without_channels_gets_a_warning(tmp_path, channels, count):
+    async with started(tmp_path, find_server()) as server:
+        place = f"127.0.0.1:{port_of(server)}"
+        async with aclosing(await link_to(f"redis://:{PASSWORD}@{place}", 30).connect()) as admin:
+            await admin.ask("ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", channels)
+        findings = await check_offers(link_to(f"redis://app:pw@{place}", 30), Keys("c"))
+    assert sum("no node can start" in one.text for one in findings) == count

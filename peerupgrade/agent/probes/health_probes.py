@@ -150,7 +150,7 @@ async def check_url(request: Request, timeout_s: float, received: Received | Non
     chain = await _send(request, timeout_s, received)
     if chain.answers[0].status not in _HEALTHY or chain.status >= _SERVER_ERROR:
         raise _refusal(request.url, chain)
-    received.proves_nothing = chain.status not in _SUCCESS
+    received.proves_nothing = chain.status not in _SUCCESS or chain.has_strayed
 
 
 async def _send(request: Request, timeout_s: float, received: Received) -> Chain:

@@ -289,6 +289,7 @@ def _steps(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
         yield "then", f"nodes with {version} can serve; no member needs an installation"
     elif plan.ok and plan.lowers:
         yield "first", f"nodes that have a prepare step get {version} ready, and keep serving"
+        yield "", "those that have had it skip that step if they are broken or have a version probe"
         yield "at once", f"all nodes behave as {version}, no longer as {plain(plan.acting)}"
     if len(plan.order) == 1:
         yield "then", f"{plain(plan.order[0])} gets {version}"

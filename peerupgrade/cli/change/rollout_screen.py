@@ -132,7 +132,7 @@ def _pairs(upgrade: Upgrade) -> Iterator[tuple[str, str]]:
     latest = rollout or upgrade.last_rollout
     if latest is not None and latest.unprepared:
         names = plain(names_in_prose(latest.unprepared, NAMES_IN_HISTORY_MAX))
-        yield "prepare", f"skipped on {names}, which went back to what was on the disk"
+        yield "prepare", f"skipped on {names}; the files that were installed there are not checked"
 
 
 def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, str]]:

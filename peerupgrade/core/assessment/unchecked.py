@@ -50,7 +50,7 @@ def _gaps(member: SeenMember) -> Iterator[Note]:
         if answer.proves_nothing:
             yield Note(
                 NOT_CHECKED,
-                f"{_WORKS}, because {answer.setting} gets only {answer.text}",
+                f"{_WORKS}, because {answer.setting} misses its page and gets {answer.text}",
                 "name the health page itself, or send the probe_headers that avoid the redirect",
             )
     is_in_service = member.state == MemberState.SERVING and not member.has_slot

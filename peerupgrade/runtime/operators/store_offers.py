@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 
 from peerupgrade.adapters.redis.connection import StoreConnection
 from peerupgrade.adapters.redis.errors import ReplyError, redis_errors
@@ -46,9 +46,12 @@ async def check_offers(link: RedisLink, keys: Keys) -> list[Finding]:
 
 
 async def _check_subscriber(connection: StoreConnection, keys: Keys) -> list[Finding]:
-    """Report a server that runs no scripts on a subscribed connection, as every node needs."""
-    with suppress(ReplyError):  # the node reports that itself
-        await connection.subscribe([keys.probe], lambda _: None)
+    """Report a server on which a node could not subscribe, or then run no scripts."""
+    try:
+        await connection.subscribe([keys.record_channel], lambda _: None)
+    except ReplyError as error:  # a new user of Redis 7 has no channels
+        text = f'no node can start, because it refuses their subscription ("{error}")'
+        return [Finding("warning", "store", text, "give its user the channels: &pu:*")]
     try:
         await connection.run(IDENTIFY, [keys.record])
     except ReplyError as error:
