@@ -190,6 +190,7 @@ BOB_REMAINS = (
     "peerupgrade: the version is still held by bob b (backup, until 2026-05-28 21:26:40Z);"
     " to end that: peerupgrade release --owner 'bob b'"
 )
+ANN_IS_ENDED = "peerupgrade: this has ended the hold of ann (closing)"
 BOB_IS_ENDED = "peerupgrade: this has ended the hold of bob b (backup, until 2026-05-28 21:26:40Z)"
 
 
@@ -203,7 +204,8 @@ BOB_IS_ENDED = "peerupgrade: this has ended the hold of bob b (backup, until 202
             "it is released",
             BOB_REMAINS,
         ),
-        (("release",), [OF_ANN, OF_BOB], [OF_BOB], "the hold is released", BOB_REMAINS),
+        (("release",), [OF_ANN], [], "the hold is released", ANN_IS_ENDED),
+        (("hold", "--reason", "x"), [OF_ANN], [Hold("ann", "x", 1)], "released", ANN_IS_ENDED),
         (("release",), [OF_BOB], [OF_BOB], "so nothing is released", BOB_REMAINS),
         (("release",), [OF_BOB], [], "the hold is released", BOB_IS_ENDED),
     ],

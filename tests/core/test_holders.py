@@ -13,12 +13,14 @@ from peerupgrade.core.messages.requests import ReleaseHold, SetHold
 from peerupgrade.core.model.holders import RECENT_MS, holds_of, is_of_abort, with_own_hold
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.notes import downgrade_note, given_up_note
-from peerupgrade.core.raising.abort_hold import abort_hold
+from peerupgrade.core.model.rollout import EndedRollout
+from peerupgrade.core.raising.abort_hold import abort_hold, with_due_hold
 from peerupgrade.core.raising.acting import MasterKnowledge, next_decision
 from peerupgrade.core.raising.hold_orders import change_holds
 from peerupgrade.core.reasons.cluster_reasons import hold as hold_blocker
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
+from tests.core.rollouts import brought
 
 OF_MASTER = {
     "abort": abort_hold(V("2.0"), "ann", 1),
@@ -161,3 +163,14 @@ def test_only_one_module_reads_and_writes_the_holds_of_the_record():
         for line in readers(path.read_text())
     ]
     assert found == [], "ask core/model/holders.py instead"
+
+
+@pytest.mark.parametrize(
+    ("earlier", "left"),
+    [(OF_MASTER["downgrade"], ["ann"]), (Hold("ann", "audit", 1), ["ann", "bob"])],
+)
+def test_a_rejected_release_gets_its_own_hold_unless_a_downgrade_holds_it(earlier, left):
+    end = EndedRollout("3.1", V("2.0"), 1, 2, aborted=True, given_up=(V("2.0"),), aborted_by="bob")
+    held = with_own_hold(replace(record(), rollout_end=end), earlier)
+    due = with_due_hold(snapshot(held, brought("a")), 1000)
+    assert (owners(due), due.rollout_end.was_held) == (left, True)

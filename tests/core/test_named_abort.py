@@ -5,6 +5,7 @@ import pytest
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.rollout import EndedRollout
 from peerupgrade.core.rollout.commands import AbortRollout, StartRollout, apply_command
+from peerupgrade.core.rollout.decisions import BY_FAILURES
 from peerupgrade.errors import RefusedError
 from tests.core.builders import V, member, record, snapshot
 from tests.core.rollouts import brought, ended, refused, rollout, turn, view
@@ -72,3 +73,21 @@ def test_a_release_that_has_become_active_is_not_reported_as_undone():
 def test_a_refused_start_names_the_owner_of_the_rollout(rollback):
     with pytest.raises(RefusedError, match=r"is in progress.* ann"):
         apply_command(running(rollback=rollback), StartRollout(V("2.1"), "bob"))
+
+
+@pytest.mark.parametrize(
+    ("shown", "is_spared"),
+    [
+        (running(pause=Hold("eve", "the database is being restored", 1)), True),
+        (running(aborted=True, aborted_by="eve"), True),
+        (running(pause=Hold("a", "its install step has failed", 1)), False),
+        (running(pause=Hold(BY_FAILURES, "too many nodes have failed", 1)), False),
+        (running(aborted=True, aborted_by="ann"), False),
+    ],
+)
+def test_with_an_owner_it_spares_a_rollout_that_another_operator_has_stopped(shown, is_spared):
+    command = abort(rollback=True, owner="ann")
+    if is_spared:
+        assert refused(shown, command) == "nothing_to_abort"
+    else:
+        assert apply_command(shown, command).rollout.rollback

@@ -626,3 +626,11 @@ def test_a_node_without_an_install_step_is_a_warning():
     done = member("b", "2.0", installs_by_hand=True)
     (warning,) = warned(member("a", health=HEALTHY, installs_by_hand=True), done)
     assert warning.startswith("no install step on a:")
+
+
+def test_the_plan_warns_of_a_release_that_was_rejected():
+    end = EndedRollout("3.1", V("2.0"), 1, 2, rollback=True, given_up=(V("2.0"),))
+    seen = snapshot(replace(record(), rollout_end=end), member("a"))
+    for version, count in (("2.0", 1), ("2.1", 0)):
+        warnings = make_plan(seen, PlanRequest(V(version))).warnings
+        assert sum("rolled back before" in text for text in warnings) == count

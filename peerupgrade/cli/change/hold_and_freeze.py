@@ -58,7 +58,8 @@ async def hold(
     target.print_outcome(
         client, f"the acting version is held at {plain(cluster.acting)} until {end}"
     )
-    _print_ended(before, cluster, owner)
+    # A renewal is no news, but a hold for another reason may be a colleague's under the same name.
+    _print_ended([one for one in before.all_holds if not _is_renewed(one, own)], cluster)
     _print_remaining(target, [one for one in cluster.all_holds if one != own])
 
 
@@ -86,17 +87,19 @@ async def release(
     is_idle = cluster.holds is not None and cluster.all_holds == before.all_holds != ()
     nothing = f"the hold of {plain(owner or caller)} has ended already, so nothing is released"
     target.print_outcome(client, nothing if is_idle else "the hold is released")
-    _print_ended(before, cluster, owner or caller)
+    _print_ended(before.all_holds, cluster)
     _print_remaining(target, cluster.all_holds)
 
 
-def _print_ended(before: ClusterRecord, after: ClusterRecord, owner: str) -> None:
-    """Say whose holds a command has ended besides those of `owner`."""
-    why = "" if after.holds is not None else ", because this node's peerupgrade keeps only one"
-    for hold in before.all_holds:
-        is_own = f"{hold.by} (".startswith(f"{owner} (")  # a node appends the name of a token
-        if not is_own and hold not in after.all_holds:
-            print_message(f"this has ended the hold of {_described(hold)}{why}")
+def _is_renewed(earlier: Hold, own: Hold | None) -> bool:
+    return own is not None and (earlier.by, earlier.reason) == (own.by, own.reason)
+
+
+def _print_ended(earlier: Iterable[Hold], cluster: ClusterRecord) -> None:
+    """Say which of the earlier holds a command has ended."""
+    for hold in earlier:
+        if hold not in cluster.all_holds:
+            print_message(f"this has ended the hold of {_described(hold)}")
 
 
 def _print_remaining(target: Target, holds: Iterable[Hold]) -> None:

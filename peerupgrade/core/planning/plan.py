@@ -33,6 +33,7 @@ from peerupgrade.core.planning.risks import (
     install_warnings,
     monitoring_warnings,
     platform_warnings,
+    rejection_warnings,
 )
 from peerupgrade.core.raising.undisturbed import failing_requests
 from peerupgrade.core.reasons.cluster_reasons import hold
@@ -175,5 +176,6 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
             *capacity.capacity_warnings(nodes, groups, budget),
             *monitoring_warnings(snapshot, upgraded, strategy, version),
             *platform_warnings(left_alone if order else (), version),
+            *rejection_warnings(record, version),
         ),
     )

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import join_names, names_in_prose
+from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
@@ -38,6 +40,13 @@ def monitoring_warnings(
             " what is written after that can make a rollback impossible; --bake 10m delays it"
         )
     return tuple(warnings)
+
+
+def rejection_warnings(record: ClusterRecord | None, version: Version) -> tuple[str, ...]:
+    """Warn if a rollout would bring back a release that was taken out, as a retry may."""
+    if record is None or not is_rejected_release(record, version):
+        return ()
+    return (f"{version} was aborted or rolled back before; peerupgrade history says by whom",)
 
 
 def condition_warnings(nodes: Iterable[PlannedNode]) -> tuple[str, ...]:

@@ -15,7 +15,9 @@ from peerupgrade.core.model import groups
 from peerupgrade.core.model.good_release import is_rejected_release
 from peerupgrade.core.model.holders import (
     held_release,
+    holds_of,
     is_of_abort,
+    is_of_downgrade,
     with_own_hold,
     without_holds,
 )
@@ -63,8 +65,10 @@ def with_due_hold(snapshot: FormedSnapshot, now_ms: int) -> ClusterRecord:
     # the last node with an older release leaves afterwards.
     if not is_due or _was_installed_by_hand(snapshot, target):  # mutant: R46 later
         return record
-    hold = abort_hold(target, last.aborted_by or record.master, now_ms)
-    return replace(with_own_hold(record, hold), rollout_end=replace(last, was_held=True))
+    # Whoever ends the hold of a downgrade means to return to that release, so it needs no second.
+    if not any(map(is_of_downgrade, holds_of(record))):
+        record = with_own_hold(record, abort_hold(target, last.aborted_by or record.master, now_ms))
+    return replace(record, rollout_end=replace(last, was_held=True))
 
 
 def _expected_release(member: Member) -> Version:

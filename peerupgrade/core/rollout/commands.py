@@ -284,7 +284,7 @@ def apply_command(
 
 def _check_is_meant(snapshot: Snapshot, command: AbortRollout, version: Version) -> None:
     """Refuse an abort that names another rollout than the latest, or has nothing left to do."""
-    latest, owner = latest_rollout(snapshot.record, version), command.owner
+    latest, owner = latest_rollout(snapshot, version), command.owner
     why = why_nothing_to_abort(
         latest, version.text, owner, rollback=command.rollback, now=command.now
     )

@@ -12,6 +12,8 @@ from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.raising.acting import Decision, DecisionKind
 
+BY_CANARY, BY_FAILURES, BY_STAGE = "canary", "failures", "stage"  # what pauses a rollout
+
 
 def changed(kind: DecisionKind, record: ClusterRecord, rollout: Rollout, inputs: str) -> Decision:
     """Return the decision to store a rollout, with its `kind` and reason for the history."""

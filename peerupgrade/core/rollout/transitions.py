@@ -38,7 +38,14 @@ from peerupgrade.core.rollout.changes import (
     lift_pause_of,
     replace_turn,
 )
-from peerupgrade.core.rollout.decisions import changed, for_history, paused_by
+from peerupgrade.core.rollout.decisions import (
+    BY_CANARY,
+    BY_FAILURES,
+    BY_STAGE,
+    changed,
+    for_history,
+    paused_by,
+)
 from peerupgrade.core.rollout.ending import end_phase
 from peerupgrade.core.rollout.failures import handle_failed_step, handle_unhealthy
 from peerupgrade.core.rollout.members import (
@@ -63,8 +70,6 @@ from peerupgrade.core.rollout.turns import (
     turn_progress,
     turn_text,
 )
-
-_CANARY, _FAILURES, _STAGE = "canary", "failures", "stage"  # what pauses a rollout
 
 
 def rollout_decision(
@@ -276,14 +281,14 @@ def _pause_for_review(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -
     if strategy.canary and rollout.pause is None and canaries_done:
         why = f"{rollout.count_text(have, 'member')}: check them, then resume"
         reviewed = replace(rollout, strategy=dataclasses.replace(strategy, canary=0))
-        return paused_by(record, reviewed, _CANARY, why, now_ms)
+        return paused_by(record, reviewed, BY_CANARY, why, now_ms)
     stage = _end_stage(snapshot, rollout, now_ms)
     if stage is not None:
         return stage
     returning = rollout.rolling_back_set & pending_names(snapshot)
     if has_too_many_failures(rollout) and rollout.pause is None and not returning:
         why = f"{for_history(rollout.failed)} failed; failures allowed: {strategy.failures}"
-        return paused_by(record, rollout, _FAILURES, why, now_ms)
+        return paused_by(record, rollout, BY_FAILURES, why, now_ms)
     return None
 
 
@@ -298,6 +303,6 @@ def _end_stage(snapshot: FormedSnapshot, rollout: Rollout, now_ms: int) -> Decis
     following, have = begin_next_stage(snapshot, rollout), len(upgraded_names(snapshot))
     if stage.wait_ms is None:
         why = f"{rollout.count_text(have, 'member')}: check them, then resume"
-        return paused_by(record, following, _STAGE, why, now_ms)
+        return paused_by(record, following, BY_STAGE, why, now_ms)
     why = f"{have} members have run {rollout.version} for {stage.wait_ms / 1000:g} s"
     return changed(DecisionKind.STAGE_ENDED, record, following, why)
