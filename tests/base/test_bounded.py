@@ -63,26 +63,19 @@ def test_deeply_nested_settings_are_refused_by_name(tmp_path, text):
         read_configuration({}, str(tmp_path / "deep.toml"))
 
 
-def test_trimmed_output_keeps_its_end_and_its_order():
+@pytest.mark.asyncio
+async def test_too_much_output_keeps_its_end_and_its_order():
     with closing(CommandOutput()) as output:
-        os.write(output.file.fileno(), b"x" * OUTPUT_BYTES_MAX)
-        assert len(output.take_new()) == OUTPUT_BYTES_MAX
-        os.write(output.file.fileno(), b"\nbefore\n")
-        output.trim()
-        os.write(output.file.fileno(), b"after\n")
-        assert os.fstat(output.file.fileno()).st_size == len(b"after\n")
-        assert output.take_new() == b"\nbefore\nafter\n"
+        for _ in range(OUTPUT_BYTES_MAX // 4096 + 1):
+            os.write(output.to, b"x" * 4096)
+            output.tail()  # which empties the pipe
+        os.write(output.to, b"\nbefore\nafter\n")
+        assert output.take_new().endswith(b"because there was too much)\nbefore\nafter\n")
         assert output.tail() == "before\nafter"
 
 
-# It prints 20 MB, waits until the agent has emptied its file, and prints a last line. What it
-# writes at the moment of emptying can be lost, so that line begins with a line break of its own.
 TALKER = shlex.join(
-    [
-        *(sys.executable, "-uc"),
-        "import os, time\nprint(('x' * 999 + '\\n') * 20_000)\n"
-        "while os.fstat(1).st_size > 2**20: time.sleep(0.01)\nprint('\\nthe end')",
-    ]
+    [sys.executable, "-uc", "print(('x' * 999 + '\\n') * 20_000)\nprint('the end')"]
 )
 
 

@@ -96,9 +96,9 @@ def own_directory(tmp_path, monkeypatch):
 
 
 @case(command_output)
-def the_output_of_a_command():
+async def the_output_of_a_command():
     with closing(command_output.CommandOutput()) as output:
-        os.write(output.file.fileno(), TEXT.encode())
+        os.write(output.to, TEXT.encode())
         return output.tail()
 
 

@@ -12,6 +12,8 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
+RECIPE = "celery_member"
+CHOSEN = {"PEERUPGRADE_CLUSTER": "shop"}  # an agent of an earlier test may have set that variable
 CLUSTER = """
 from peerupgrade import Node, Settings
 
@@ -40,7 +42,7 @@ def send(**_):
 
 @pytest.mark.parametrize(("installed", "works"), [("2.0", True), ("1.0", False)])
 async def test_a_worker_takes_tasks_only_if_it_is_admitted(tmp_path, installed, works):
-    (recipe,) = (block for block in blocks("django") if block.file == "celery_member.py")
+    (recipe,) = (block for block in blocks("django") if block.file == f"{RECIPE}.py")
     for name, text in {recipe.file: recipe.text, "cluster.py": CLUSTER, "tasks.py": TASKS}.items():
         (tmp_path / name).write_text(text)
     worker = Child("worker", tmp_path / "log")
@@ -49,7 +51,7 @@ async def test_a_worker_takes_tasks_only_if_it_is_admitted(tmp_path, installed, 
         async with Node(Settings(store=store.url, installed="2.0", **common)):
             await worker.launch(
                 [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--concurrency=1"],
-                {"PEERUPGRADE_STORE": store.url, "PEERUPGRADE_INSTALLED": installed},
+                {"PEERUPGRADE_STORE": store.url, "PEERUPGRADE_INSTALLED": installed, **CHOSEN},
                 tmp_path,
             )
             try:

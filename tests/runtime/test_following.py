@@ -63,7 +63,7 @@ async def test_a_watched_store_is_read_once_and_still_every_change_is_seen(tmp_p
                 nodes[0].installed_changed("2.0")
                 await shows(lambda found: str(found.members["a"].installed) == "2.0")
                 for reason in ("closing", "lunch", "audit"):
-                    await watching.submit(SetHold("ann", reason))
+                    await nodes[0].operations.submit(SetHold("ann", reason))
                     await shows(lambda found, why=reason: why in str(found.record.hold))
                 # What happened before the subscription may cost a second read, later changes none.
                 assert len(reads) <= begun + 1
