@@ -466,6 +466,18 @@ def test_a_repair_that_starts_over_without_an_order_is_not_abandoned():
     assert not again.is_abandoned(None)
 
 
+def test_a_rollback_that_is_undone_to_the_same_release_remains_a_rollback():
+    failed = back(RESTART, FAILED, turn="3.10", before=OLD, partly_installed=True)
+    work = saves(node(failed, ABORTED, takes_over=True))
+    assert (work.step, work.version, work.is_restoring) == (LEAVE, OLD, True)
+
+
+def test_a_retry_prepares_a_release_that_was_installed_unprepared_before_a_restart():
+    failed = back(VERIFY, FAILED, is_unprepared=True)
+    work = saves(node(failed, replace(GO_BACK, attempt=2), prepares=True, was_restarted=True))
+    assert (work.step, work.note) == (LEAVE, PREPARES)
+
+
 def test_a_node_that_undoes_to_the_last_good_release_keeps_its_course():
     undoing = back(INSTALL, turn="3.10", undo_began=0, partly_installed=True)
     assert does(node(undoing, ROLLED_BACK, "2.0", within=IN_ROLLBACK)) == "run"

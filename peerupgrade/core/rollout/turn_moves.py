@@ -167,7 +167,9 @@ def retry(facts: Facts) -> TurnProgress:
     if step is TurnStep.DRAIN and progress.is_restoring:
         # Nothing has changed yet, so the node decides anew whether it has to prepare.
         return _with_release(facts, _at(facts, progress, step))
-    is_unprepared = progress.skipped_prepare or (result and result.state is TurnState.FAILED)
+    # A restart loses the result of the prepare step, but not what the progress says about it.
+    has_failed = result is not None and result.state is TurnState.FAILED
+    is_unprepared = progress.skipped_prepare or progress.is_unprepared or has_failed
     if is_unprepared and step is not TurnStep.UNDRAIN:
         step = step if step is TurnStep.DRAIN else _first_step_again(facts)
         return _preparing(facts, _at(facts, progress, step))
@@ -318,15 +320,18 @@ def roll_back(facts: Facts) -> TurnProgress:
 def undo(facts: Facts, version: Version | None = None) -> TurnProgress:
     """Reinstall the release that the node had before its turn, or `version` if that is given."""
     progress, turn = facts.progress, facts.turn
+    version = version or progress.before
     back = replace(
         progress,
-        version=version or progress.before,
+        version=version,
         before=progress.version,
         step=TurnStep.LEAVE,
         state=TurnState.RUNNING,
         attempt=max(progress.attempt, turn.attempt if turn else 0) + 1,
         note="",
-        restores=not progress.is_restoring,
+        # Undoing a rollback is an upgrade again, unless it installs the same release once more. The
+        # rollback must then still wait for this node to serve.
+        restores=not progress.is_restoring or version.is_same_build(progress.version),
         undo_began=turn.interrupts if turn is not None else 0,
         replaces_half=progress.is_partly_installed(facts.installed),
         may_return=False,

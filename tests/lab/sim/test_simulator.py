@@ -175,6 +175,10 @@ def test_both_halves_of_an_anonymous_store_may_count_on_from_one_epoch():
     assert run_seed(122000934, alone=True).problem == ""
 
 
+def test_a_rollback_waits_for_a_host_that_has_gone_back_twice():
+    assert run_seed(20270737, alone=True).problem == ""
+
+
 def test_operators_wait_for_the_rollback_of_a_single_node():
     assert run_seed(62901806, alone=True).problem == ""
 
