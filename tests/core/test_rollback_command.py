@@ -357,5 +357,11 @@ def test_a_rollback_that_works_is_not_to_be_stopped_for_one_that_goes_further():
     assert [way.act for way in found.ways] == [Act.WAIT]
 
 
+def test_one_failed_verify_step_puts_the_target_of_a_rollback_in_doubt():
+    work = at(TurnStep.UNDRAIN, TurnState.ENDED, verify_failure="no such table")
+    unverified = member("a", "2.0", turn_progress=work)
+    assert failing_with_older(snapshot(None, unverified, member("b", "2.0")), V("2.0")) == {"a"}
+
+
 def test_a_release_can_be_seen_to_fail_before_the_cluster_has_formed():
     assert failing_with_older(snapshot(None, member("a", health=health())), V("1.0")) == {"a"}

@@ -19,7 +19,12 @@ from peerupgrade.core.model.member import Member
 from peerupgrade.core.model.names import sort_naturally
 from peerupgrade.core.model.rollout import Rollout, Turn
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
-from peerupgrade.core.model.service import fails_after_return_to, fails_with, is_broken
+from peerupgrade.core.model.service import (
+    fails_after_return_to,
+    fails_with,
+    has_failed_verify,
+    is_broken,
+)
 from peerupgrade.core.model.snapshot import FormedSnapshot, RolloutSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import ASK_WHY, Act, Way, run
@@ -115,9 +120,9 @@ def rollback_target(snapshot: FormedSnapshot) -> Version | None:
 def failing_with_older(snapshot: Snapshot, release: Version | None) -> frozenset[str]:
     """Return the members whose failure suggests that the target of a rollback no longer works.
 
-    That is so if the release has failed on a member after a rollback, or if it fails on all members
-    that still have it. The release may be broken for good, as by a migration, or it may only suffer
-    from the newer one. The cluster cannot tell which.
+    That is so if the release has failed on a member after a rollback or in its verify step, or if
+    it fails on all members that still have it. The release may be broken for good, as by a
+    migration, or it may only suffer from the newer one. The cluster cannot tell which.
 
     No member operates with a release below the acting version. Its agent may never have started the
     program, so failed probes say nothing about such a release.
@@ -128,7 +133,8 @@ def failing_with_older(snapshot: Snapshot, release: Version | None) -> frozenset
     holders = (names for version, names in groups.by_installed(snapshot) if version == release)
     if all(names <= failing for names in holders):
         return failing
-    return groups.names_where(snapshot, fails_after_return_to, release)
+    unverified = failing & groups.names_where(snapshot, has_failed_verify)
+    return groups.names_where(snapshot, fails_after_return_to, release) | unverified
 
 
 def end_rollback_early(snapshot: RolloutSnapshot) -> Way:

@@ -93,6 +93,7 @@ def test_each_check_fails_without_its_rule(
         pytest.param(115300379, id="the next release does not support the acting version"),
         pytest.param(120000080, id="a drained node is below the acting version"),
         pytest.param(120000260, id="the node that has paused a rollout fails one more probe"),
+        pytest.param(20271093, id="the target of a rollback has failed its verify step"),
     ],
 )
 def test_advice_that_once_led_nowhere(seed):
