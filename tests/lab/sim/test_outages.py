@@ -36,6 +36,12 @@ def test_a_story_that_release_0_3_0_fails(seed, what):
     assert coverage.exercised["S62 the store keeps no program down"], what
 
 
+def test_a_container_that_has_left_may_serve_again_before_the_store_answers():
+    coverage = Coverage()
+    Outages(child(20270450, "unattended"), coverage).play()
+    assert coverage.exercised["S31 unconfirmed programs fit"]
+
+
 def test_a_node_that_joins_an_unverified_store_offers_its_job_before_its_next_check_in():
     coverage = Coverage()
     Outages(child(115300223, "unattended"), coverage).play()

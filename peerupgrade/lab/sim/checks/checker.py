@@ -224,12 +224,14 @@ class Checker:
         """Check a program that runs before the store has readmitted its node (S31)."""
         membership, record = machine.membership, world.store.verified_record
         is_known = machine in self.registrations.known_machines(world)
+        has_left = (machine.name, membership.incarnation) in self.registrations.left
         require(
             invariants.runs_as_member(
                 machine.name,
                 (membership.config.lowest, membership.config.installed),
                 record.acting if record is not None and is_known else None,
-                has_left=(machine.name, membership.incarnation) in self.registrations.left,
+                # An ephemeral node serves without any admission, even at its first start (R53).
+                has_left=has_left and not membership.config.ephemeral,
             )
         )
         self.coverage.note("S31")

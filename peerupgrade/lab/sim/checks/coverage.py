@@ -84,8 +84,8 @@ INVARIANTS: Mapping[str, str] = {
         "A rollback is over, and a node does not serve with the last good release."
     ),
     "S31 unconfirmed programs fit": (
-        "A program runs beside an unconfirmed node that has left, or without support for the"
-        " acting version."
+        "A program runs beside an unconfirmed node that has left and is not ephemeral, or without"
+        " support for the acting version."
     ),
     "S32 a task runs on every node": (
         "A task is over, and a node has neither run it nor was skipped."
