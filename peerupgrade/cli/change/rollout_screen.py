@@ -139,10 +139,10 @@ def _rollout_lines(upgrade: Upgrade, rollout: Rollout) -> Iterator[tuple[str, st
     now_ms = upgrade.now_ms
     reason = f": {plain(rollout.reason)}" if rollout.reason else ""
     since = age(rollout.started_at_ms, now_ms)
-    yield (
-        "rollout",
-        f"{rollout_progress.goal_text(rollout)}, by {plain(rollout.by)}{reason}, for {since}",
-    )
+    by = f"by {plain(rollout.by)}{reason}"
+    if rollout.rollback:  # the name and the reason are those of the upgrade, not of its rollback
+        by = f"which was rolled out {by}"
+    yield "rollout", f"{rollout_progress.goal_text(rollout)}, {by}, for {since}"
     yield "progress", rollout_progress.rollout_text(upgrade, rollout)
     if rollout.strategy is not None:
         yield "strategy", strategy_text(strategy_of(rollout.strategy), len(rollout.failed))

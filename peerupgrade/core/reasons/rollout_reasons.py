@@ -417,8 +417,20 @@ def step_failed(member: Member, progress: TurnProgress) -> Blocker:
     name = member.id
     repair = fix("fix what the step reports (see `peerupgrade upgrade logs {node}`)", name)
     plural = f"{shown_step(progress.step)} failed on {{nodes}}{_note(progress)}"
+    plural += _failed_preparation(member, progress)
     evidence, ways = plural.replace("{nodes}", name, 1), _decide(name, progress, repair)
     return Blocker(step_failed.code, name, member.changed_at_ms, evidence, ways, plural=plural)
+
+
+def _failed_preparation(member: Member, progress: TurnProgress) -> str:
+    """Name the likely cause if a node has gone back although its prepare step had failed (R76)."""
+    prepared = member.preparation
+    if not progress.is_unprepared or prepared is None or prepared.state is not TurnState.FAILED:
+        return ""
+    return (
+        "; the files on the disk were installed, because"
+        f" {prepared.version} could not be prepared{_note(prepared)}"
+    )
 
 
 @reason("Check, then `retry` or `skip`.", Trait.STOPPED_STEP)

@@ -20,6 +20,7 @@ from peerupgrade.lab.sim.releases.hosts import Hosts, Source
 from peerupgrade.lab.sim.releases.programs import NEW, OLD, Flaw
 from peerupgrade.lab.sim.releases.script import OPERATOR, PROBING, Script
 from peerupgrade.lab.sim.releases.staging import StagedPrograms, StagingHosts
+from peerupgrade.lab.sim.seed_plan import child
 from tests.support.values import replace
 
 NAMES = frozenset(("n0", "n1"))
@@ -131,6 +132,26 @@ def test_a_plain_retry_prepares_again(is_complete):
     story.world.source = Source.UP
     for name in sorted(NAMES):
         story.order(RetryNode(name, OPERATOR))
+    assert story.ended().unprepared == ()
+    assert story.serve(OLD)
+
+
+@pytest.mark.parametrize("seed", [20270129, 20270311, 20270434])
+def test_a_retry_after_a_reboot_prepares_the_release_that_could_not_be_fetched(seed):
+    Hearsay(child(seed, "hearsay"), Coverage()).play()
+
+
+@both_ways_back
+def test_why_names_the_failed_prepare_step_behind_a_release_that_does_not_come_up(is_complete):
+    story = Story(is_complete, NAMES)
+    story.world.source = Source.GONE
+    story.roll_back()
+    assert story.until(lambda: story.record.rollout.pause, 90.0)
+    (failed,) = (one for one in story.operator.why().blockers if one.code == "step_failed")
+    assert "1.0 could not be prepared" in failed.evidence
+
+    story.world.source = Source.UP
+    story.order(RetryNode(failed.subject, OPERATOR))
     assert story.ended().unprepared == ()
     assert story.serve(OLD)
 
