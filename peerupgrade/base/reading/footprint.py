@@ -10,12 +10,15 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import ChainMap
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any, NamedTuple
 
-UNKNOWN = "_unknown_"  # stands for a value that only running the revision would tell
+from peerupgrade.base.reading import sql_texts
+from peerupgrade.base.reading.sql_texts import UNKNOWN
+
 _NAME = r"(?:IF\s+(?:NOT\s+)?EXISTS\s+)?(?:ONLY\s+)?([\w.]+)"
 _KIND = (
     r"(?:TABLE|(?:MATERIALIZED\s+)?VIEW|INDEX(?:\s+CONCURRENTLY)?|TRIGGER|FUNCTION|TYPE|SEQUENCE)"
@@ -69,7 +72,8 @@ class Footprint:
         words: The words in the strings of the revision, in lower case.
         declared_words: Those in its classes and assignments outside of functions, such as models.
         sql_words: Those in the statements that it executes itself.
-        statements: Its SQL, in lower case and without texts, quotes and comments.
+        statements: The SQL that it executes, and any other string within its reach that reads or
+            writes rows; in lower case, and without texts, quotes and comments.
         calls: The names of the functions and methods that it calls.
         attributes: The attributes and keys that it reads, in lower case, as in `row.euros`.
         variables: The names of the variables that it reads.
@@ -125,6 +129,7 @@ class _Reader:
     def __init__(self, tree: ast.Module, variables: dict[str, Any]) -> None:
         self.footprint = found = Footprint()
         self._values: dict[str, Any] = {}
+        self._texts: dict[str, object] = {}  # probable values, too uncertain to take a name from
         for statement in tree.body:
             if isinstance(statement, ast.ClassDef | ast.Assign | ast.AnnAssign):
                 found.declared_words |= _words(" ".join(self._strings(statement)))
@@ -138,6 +143,7 @@ class _Reader:
             for name, value in variables.items()
             if isinstance(value, str | list | tuple | dict | set | None)
         }
+        self._entered = {"upgrade"}
         self._functions = {one.name: one for one in tree.body if isinstance(one, ast.FunctionDef)}
         self._is_ours = any(
             isinstance(node, ast.Import | ast.ImportFrom) and "peerupgrade" in ast.unparse(node)
@@ -145,6 +151,7 @@ class _Reader:
         )
         if upgrade := self._functions.pop("upgrade", None):
             self._visit(upgrade)
+            self._search_the_rest(tree)
         if "globals" in found.variables:  # Alembic's template `multidb` calls its functions so
             self._read_breaking(name for name in self._functions if name.startswith("upgrade_"))
         found.released = {name for name in found.released if UNKNOWN not in str(name)}
@@ -152,6 +159,25 @@ class _Reader:
             unknown = {name for name in names if UNKNOWN in str(name)}
             found.is_complete &= not unknown
             names.difference_update(unknown)
+
+    def _search_the_rest(self, tree: ast.Module) -> None:
+        """Note the SQL in the classes, constants and functions that the reader has not entered."""
+        for statement in sql_texts.reachable(tree, "upgrade"):
+            if getattr(statement, "name", "") not in self._entered:
+                self._search(statement)
+
+    def _search(self, node: ast.AST) -> None:
+        if not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)):  # a docstring
+            self._note_text(node)
+            for child in ast.iter_child_nodes(node):
+                self._search(child)
+
+    @property
+    def _probable(self) -> ChainMap[str, object]:
+        return ChainMap(self._texts, self._values)
+
+    def _note_text(self, node: ast.AST) -> None:
+        self.footprint.statements |= sql_texts.statements_in(node, self._probable)
 
     def _read_breaking(self, functions: Iterable[str]) -> None:
         """Read only the breaking calls of functions that each concern another database."""
@@ -180,12 +206,22 @@ class _Reader:
     def _bind(self, target: ast.AST | None, value: object) -> None:
         if isinstance(target, ast.Name):
             self._values[target.id] = value
+            self._texts.pop(target.id, None)
         elif isinstance(target, ast.Tuple):
             values = iter(value if isinstance(value, list | tuple) else ())
             for item in target.elts:
                 self._bind(item, next(values, UNKNOWN))
 
+    def _assign(self, statement: ast.Assign | ast.AugAssign, target: ast.AST) -> None:
+        source = statement.value if isinstance(statement, ast.Assign) else statement
+        text = sql_texts.text_of(source, self._probable)
+        if isinstance(statement, ast.Assign):
+            self._bind(target, self._value(source))
+        if isinstance(target, ast.Name) and text.replace(UNKNOWN, ""):
+            self._texts[target.id] = text
+
     def _visit(self, node: ast.AST) -> None:
+        self._note_text(node)
         match node:
             case ast.Expr(ast.Constant()):  # a docstring
                 return
@@ -193,8 +229,8 @@ class _Reader:
                 self._visit(items)
                 self._loop(target, self._value(items), [*body, *otherwise])
                 return
-            case ast.Assign([target], value):
-                self._bind(target, self._value(value))
+            case ast.Assign([target]) | ast.AugAssign(target):
+                self._assign(node, target)
             case ast.withitem(ast.Call() as call, name) if _called(call) == "batch_alter_table":
                 given = self._arguments(call, "table_name", "schema")
                 self._bind(name, _Batch(given.get("table_name"), given.get("schema")))
@@ -235,11 +271,13 @@ class _Reader:
 
     def _enter(self, name: str, call: ast.Call | None = None) -> None:
         function = self._functions.pop(name)  # so that a recursion ends
+        self._entered.add(name)
         outer, names = self._values, [one.arg for one in function.args.args]
         given = {} if call is None else self._arguments(call, *names)
         self._values = outer | dict.fromkeys(names, UNKNOWN) | given
+        texts, self._texts = self._texts, {}
         self._visit(function)
-        self._values, self._functions[name] = outer, function
+        self._values, self._texts, self._functions[name] = outer, texts, function
 
     def _breaks(self, call: ast.Call) -> bool:
         match _called(call):
@@ -285,7 +323,7 @@ class _Reader:
         found, called = self.footprint, _called(call)
         found.calls.add(called)
         if called in ("execute", "exec_driver_sql", "text"):
-            found.statements |= _statements(" ".join(self._strings(call)))
+            found.statements |= sql_texts.statements(" ".join(self._strings(call)))
         if called in ("values", "select", "where"):  # as in `values(cents=text("euros * 100"))`
             for argument in (*call.args, *call.keywords):
                 inner = (one for one in ast.walk(argument) if isinstance(one, ast.Call))
@@ -340,7 +378,7 @@ class _Reader:
     def _sql(self, sql: str) -> None:
         found = self.footprint
         found.is_complete &= sql != UNKNOWN
-        sql = _code(sql)
+        sql = sql_texts.without_texts(sql)
         found.sql_words |= _words(sql)
         for first, others in _DROP.findall(sql):
             found.removed.update(map(Name.of, re.findall(r"[\w.]+", f"{first} {others}")))
@@ -365,14 +403,6 @@ def _actions(sql: str) -> Iterator[tuple[str, Name, Name]]:
                 yield verb.upper(), Name.of(name), Name.of(new)
             elif name.upper() not in ("CHECK", "UNIQUE", "PRIMARY", "FOREIGN"):
                 yield verb.upper(), Name.of(table, name), Name.of(table, new)
-
-
-def _code(sql: str) -> str:
-    return re.sub(r"'[^']*'|--[^\n]*|/\*.*?\*/|[\"`]", "", sql, flags=re.DOTALL)
-
-
-def _statements(sql: str) -> set[str]:
-    return {" ".join(statement.split()) for statement in _code(sql).lower().split(";")}
 
 
 def _read_attribute(node: ast.AST) -> str:

@@ -16,7 +16,8 @@ from collections.abc import Sequence
 from functools import cache
 from typing import TYPE_CHECKING
 
-from peerupgrade.base.reading.footprint import UNKNOWN, Footprint, Name
+from peerupgrade.base.reading.footprint import Footprint, Name
+from peerupgrade.base.reading.sql_texts import UNKNOWN
 from peerupgrade.errors import ConfigError
 from peerupgrade.integrations.sql.alerts import alert
 from peerupgrade.integrations.sql.columns.statements import has_word
@@ -69,16 +70,22 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
 
 def _syncs(revision: Footprint, name: Name) -> bool:
     """Return True if the revision has a trigger that may pass on later writes to `name`."""
-    tables = {table for one in revision.statements for table in _TRIGGER.findall(one)}
+    table = name.table.rpartition(".")[2]
+    tables = {found for one in revision.statements for found in _TRIGGER.findall(one)}
     # A trigger on another table does not see these writes, so it cannot excuse the copy.
     # mutant: other trigger
-    is_elsewhere = tables and tables.isdisjoint((name.table.rpartition(".")[2], UNKNOWN))
-    return revision.has_trigger and revision.mentions(name) and not is_elsewhere
+    is_elsewhere = tables and tables.isdisjoint((table, UNKNOWN))
+    sql = " ".join(revision.statements)
+    is_named = revision.mentions(name) or all(
+        has_word(sql, word) for word in (table, name.column or table)
+    )
+    return bool(revision.has_trigger or tables) and is_named and not is_elsewhere
 
 
 def _overwrites(revision: Footprint, name: Name) -> bool:
     """Return True if a revision copies `name` into existing rows."""
-    return "update" in revision.sql_words | revision.calls and _copies(revision, name)
+    verbs = {statement.partition(" ")[0] for statement in revision.statements}
+    return "update" in revision.sql_words | revision.calls | verbs and _copies(revision, name)
 
 
 def _copies(revision: Footprint, name: Name) -> bool:
