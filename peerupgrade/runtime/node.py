@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
 from peerupgrade.adapters.compat.node import OldNode, old_arguments
 from peerupgrade.base.wording.secrecy import keep_secret
@@ -528,7 +528,11 @@ class Node(OldNode):
         self._process.lifetime.registered()
         return callback
 
-    def while_master(self, job: _MasterJob) -> _MasterJob:
+    @overload
+    def while_master(self, job: _MasterJob, *, name: str = "") -> _MasterJob: ...
+    @overload
+    def while_master(self, *, name: str = "") -> Callable[[_MasterJob], _MasterJob]: ...
+    def while_master(self, job: MasterJob | None = None, *, name: str = "") -> Any:
         """Decorator: run `await job(epoch)` on one node at a time, the master if it has the job.
 
         The job begins after the application's startup. It is cancelled before another node can
@@ -539,10 +543,17 @@ class Node(OldNode):
         A process that is frozen or blocks its event loop cannot cancel the job in time. `epoch` is
         higher on each new node, so a database can use it to refuse the writes of an earlier one.
 
+        Args:
+            job: The decorated function.
+            name: The name by which the cluster knows the job. The default is the name of the
+                function, with its class. Give a renamed function its former name, or both may run.
+
         Raises:
             ConfigError: The job is not an `async def` with one argument, or its name is taken.
         """
-        self._application.master_jobs.register(job)
+        if job is None:
+            return lambda job: self.while_master(job, name=name)
+        self._application.master_jobs.register(job, name)
         self._process.lifetime.registered()
         return job
 

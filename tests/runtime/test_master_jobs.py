@@ -376,6 +376,25 @@ async def test_a_standalone_node_runs_the_job_in_each_start():
         assert not running
 
 
+@pytest.mark.parametrize(("name", "runs"), [("", 2), ("sweep", 1)])
+async def test_a_renamed_job_that_keeps_its_former_name_runs_once(cluster, name, runs):
+    running = set()
+
+    def renamed(node):
+        @node.while_master(name=name)
+        async def tidy(epoch):
+            running.add("tidy")
+            await asyncio.Event().wait()
+
+    old = await cluster.start("a", "1.0", with_jobs(running, "sweep"), **USUAL)
+    await cluster.start("b", "1.0", renamed, **USUAL)
+    await cluster.advance(seconds=30)
+    assert len(running) == runs
+    await old.stop()
+    await cluster.advance(seconds=30)
+    assert running == {"tidy"}
+
+
 def test_a_job_that_cannot_run_is_refused():
     async def without_epoch():
         pass
@@ -386,6 +405,8 @@ def test_a_job_that_cannot_run_is_refused():
             node.while_master(job)
     with pytest.raises(ConfigError, match="already has a master job named 'x'"):
         with_jobs(set(), "x", "x")(node)
+    with pytest.raises(ConfigError, match="is not text"):
+        node.while_master(name=2)(without_epoch)
 
 
 def test_a_job_that_fails_is_found_by_rolling():

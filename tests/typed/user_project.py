@@ -40,6 +40,16 @@ async def add_column(step: StepContext) -> None:
     await step.save(1, done=1, total=2)
 
 
+@node.while_master(name="sweep")
+async def tidy(epoch: int) -> int:
+    return epoch
+
+
+async def call_the_job() -> None:
+    assert_type(await tidy(1), int)
+    assert_type(await node.while_master(tidy)(1), int)
+
+
 @node.migration("2.0", name="fill")
 def fill(step: StepContext) -> None:
     print(step.version)

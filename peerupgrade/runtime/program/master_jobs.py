@@ -32,11 +32,15 @@ class RegisteredJobs(dict[str, MasterJob]):
     def __init__(self) -> None:
         self.on_error: Callable[[BaseException], None] = lambda _error: None
 
-    def register(self, job: MasterJob) -> None:
-        """Add a job under its function's name, as `Node.while_master` describes."""
+    def register(self, job: MasterJob, name: str = "") -> None:
+        """Add a job under `name` or its function's name, as `Node.while_master` describes."""
         check_callback("while_master", job)
-        name = getattr(getattr(job, "func", job), "__qualname__", type(job).__name__)
-        name = name.rpartition("<locals>.")[2]
+        if not isinstance(name, str):
+            raise ConfigError(
+                f"the name of a master job, {name!r:.100}, is not text", hint="write it in quotes"
+            )
+        own = getattr(getattr(job, "func", job), "__qualname__", type(job).__name__)
+        name = name or own.rpartition("<locals>.")[2]
         if not _is_usable(job):
             raise ConfigError(
                 f"the master job {name!r} must be asynchronous, and take the epoch as its argument",
@@ -45,7 +49,7 @@ class RegisteredJobs(dict[str, MasterJob]):
         if self.setdefault(name, job) != job:
             raise ConfigError(
                 f"the node already has a master job named {name!r}",
-                hint="register each job once, and give the functions different names",
+                hint="register each job once, or give each its own name with `name=`",
             )
 
 
