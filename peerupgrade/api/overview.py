@@ -20,9 +20,12 @@ from peerupgrade.core.reasons.migration_reasons import missed_warning
 async def read_remarks(view: NodeView, report: ClusterReport) -> Why:
     """Read the warnings that take further requests to the store."""
     missed = await view.missed_migrations(report)
+    warnings = [Finding("warning", *missed_warning(migration)) for migration in missed]
+    if report.live and report.snapshot is not None:
+        jobs = await view.shared_data.endangered_jobs(report.snapshot)
+        warnings += [Finding("warning", "jobs", one.evidence, one.remedy) for one in jobs]
     return Why(
-        refused_notifications=tuple(await view.refused_notifications()),
-        warnings=tuple(Finding("warning", *missed_warning(migration)) for migration in missed),
+        refused_notifications=tuple(await view.refused_notifications()), warnings=tuple(warnings)
     )
 
 

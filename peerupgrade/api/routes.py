@@ -593,7 +593,9 @@ class Handlers:
             )
         )
         unknown = await self._unknown_release(snapshot, command.version)
-        plan = msgspec.structs.replace(plan, warnings=(*unknown, *plan.warnings))
+        jobs = tuple(await self._view.shared_data.open_jobs(snapshot, command.version))
+        warnings = (*unknown, *plan.warnings, *(one.warning for one in jobs))
+        plan = msgspec.structs.replace(plan, warnings=warnings, open_jobs=jobs)
         conversions = []
         if request.convert_back and not plan.obstacles:
             preview = self._view.shared_data.preview_back_conversion

@@ -10,6 +10,8 @@ after that migration, and only then is a release admitted that does not support 
 A job that is sent again, such as a retry, keeps its version and its record. A record expires, so
 that a lost job does not hold the upgrade for ever. Only its queue can tell a lost job from a late
 one, so the migration also reads every queue that can be read.
+
+A downgrade reads the same records to warn of newer jobs; see `core/data/open_jobs.py`.
 """
 
 from __future__ import annotations
@@ -22,6 +24,8 @@ from functools import cache, partial
 from typing import Any, TypeAlias
 from uuid import uuid4
 
+from peerupgrade.core.data.open_jobs import FORMAT, SCHEDULE, is_newer_job
+from peerupgrade.core.model.hooks import DRAIN
 from peerupgrade.errors import DataError, StaleVersionError, UnavailableError
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.program.hook_callbacks import StepContext
@@ -31,7 +35,6 @@ KEY = "peerupgrade-key"  # header with the key of its record
 _DAY_S = 86_400.0
 _COUNT_S = 1.0
 _WRITES, _REWRITE_S = 20, 0.05
-_SCHEDULE = "schedule "  # begins the key of a record that stands for repeated schedules
 
 QueuedJobs: TypeAlias = AsyncIterator[tuple[str, Mapping[str, Any]]]  # each job's queue and headers
 
@@ -55,7 +58,9 @@ class Backlog:
         self._name = name
         self._ttl_s = ttl_s
         self._jobs = node.collection(name)
-        self._jobs.format("0")
+        internals_of(node).application.backlogs.add(name)
+        self._jobs.format(FORMAT)
+        self._downgrades_cleared = 0  # how many downgrades are known to have left no newer job
         self._queues: list[Callable[[], QueuedJobs]] = []
 
     def drain_before(self, version: str) -> None:
@@ -64,9 +69,10 @@ class Backlog:
         Those are the jobs whose sender behaved as an earlier version. The data version, which
         promises that no older data is left, stays below `version` until then.
 
-        Call this for each version that has changed the format of jobs, before the node starts.
+        Call this for each version that has changed the format of jobs, before the node starts. The
+        wait changes nothing, so it forbids no rollback.
         """
-        internals_of(self._node).repeatable_migration(version, f"drain-{self._name}")(self._drain)
+        internals_of(self._node).repeatable_migration(version, DRAIN + self._name)(self._drain)
 
     def watch(self, read_queues: Callable[[], QueuedJobs]) -> None:
         """Make upgrades also wait for older jobs that are still in a queue, however long it takes.
@@ -76,13 +82,25 @@ class Backlog:
         """
         self._queues.append(read_queues)
 
-    async def give_up(self, *, before: str) -> int:
-        """Stop waiting for jobs and schedules of versions older than `before`; return their number.
+    async def give_up(self, *, before: str | None = None, after: str | None = None) -> int:
+        """Stop waiting for the jobs and schedules of some versions, and return their number.
 
         The backlog forgets them, so call this only when you know that they are lost. An upgrade
         still waits for jobs that are in a queue given to `watch`.
+
+        Args:
+            before: Forget those of older versions than this one, for which an upgrade waits.
+            after: Forget those of newer versions than this one, of which a downgrade warns.
+
+        Raises:
+            TypeError: Both arguments are given, or neither.
         """
-        keys = await self._older(before)
+        if before is not None and after is None:
+            keys = await self._older(before)
+        elif after is not None and before is None:
+            keys = await self._newer(after)
+        else:
+            raise TypeError("give_up takes either before or after")
         for key in keys:
             await _repeat(partial(self._jobs.delete, key))
         return len(keys)
@@ -141,7 +159,7 @@ class Backlog:
                 await _repeat(lambda: put(key, version, ttl_s=ttl_s))
 
     async def forget(self, is_waiting: Callable[[str], Awaitable[bool]]) -> None:
-        """While an upgrade waits for older jobs, stop tracking those that the queue has dropped.
+        """Stop tracking the jobs that delay an upgrade or downgrade, if the queue has dropped them.
 
         Args:
             is_waiting: Tells whether the queue still has a job with the given name.
@@ -149,27 +167,37 @@ class Backlog:
         for key in await self._awaited():
             _, _, job = key.partition(":")
             # mutant: job waiting
-            if job and not key.startswith(_SCHEDULE) and not await is_waiting(job):
+            if job and not key.startswith(SCHEDULE) and not await is_waiting(job):
                 await self.remove({KEY: key})
 
     async def forget_schedules(
         self, read_schedules: Callable[[], AsyncIterator[tuple[str, str]]]
     ) -> None:
-        """While an upgrade waits for older jobs, stop tracking repeating jobs that were deleted.
+        """Stop tracking the schedules that delay an upgrade or a downgrade, if they were deleted.
 
         Args:
             read_schedules: Yields the task and the version of every repeated schedule.
         """
-        if recorded := {key for key in await self._awaited() if key.startswith(_SCHEDULE)}:
+        if recorded := {key for key in await self._awaited() if key.startswith(SCHEDULE)}:
             for key in recorded - {_schedule_key(*pair) async for pair in read_schedules()}:
                 await self.remove({KEY: key})
 
     async def _awaited(self) -> list[str]:
-        """Return the keys of the tracked jobs and schedules that now delay an upgrade."""
+        """Return the keys of the tracked jobs and schedules that an upgrade or downgrade awaits."""
         record = self._node.status().record
-        if record is None or not record.is_settled or record.data == record.acting:
+        if record is None or not record.is_settled:
             return []  # a job that was just recorded may not have been sent yet
-        return await self._older(str(record.acting))
+        if record.data != record.acting:
+            return await self._older(str(record.acting))
+        if record.downgrades == self._downgrades_cleared:
+            return []
+        keys = await self._newer(str(record.acting))
+        now = self._node.status().record
+        if now is None or now.acting != record.acting:
+            return []  # the version has risen during the scan, so these may be new jobs
+        if not keys:
+            self._downgrades_cleared = record.downgrades
+        return keys
 
     async def _drain(self, context: StepContext) -> None:
         """Wait until no job sent by a version older than `context.version` is left.
@@ -193,7 +221,7 @@ class Backlog:
     async def _count_recorded(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs that are recorded, and a note for operators."""
         keys = await self._older(version)
-        if schedules := sorted(key for key in keys if key.startswith(_SCHEDULE)):
+        if schedules := sorted(key for key in keys if key.startswith(SCHEDULE)):
             others = f" (and {len(schedules) - 1} more)" if len(schedules) > 1 else ""
             raise DataError(
                 f"a {schedules[0]}{others} keeps sending jobs with its old arguments",
@@ -223,6 +251,13 @@ class Backlog:
         is_older = self._is_older_than(version)
         return [job.key async for job in self._jobs.scan(1000) if is_older(job.value)]
 
+    async def _newer(self, version: str) -> list[str]:
+        """Return the keys of the tracked jobs and schedules that are newer than `version`."""
+        record, own = self._node.status().record, self._node.scheme
+        scheme, parsed = record.scheme if record else own.text, own.parse(version)
+        is_newer = cache(lambda sent_under: is_newer_job(scheme, sent_under, parsed))
+        return [job.key async for job in self._jobs.scan(1000) if is_newer(job.value)]
+
     def _is_older_than(self, version: str) -> Callable[[str], bool]:
         parse = self._node.scheme.parse
         # A job has no version if an ephemeral node sent it before it knew one.
@@ -230,7 +265,7 @@ class Backlog:
 
 
 def _schedule_key(task: str, version: str) -> str:
-    return f"{_SCHEDULE}of {task} from {version}"
+    return f"{SCHEDULE}of {task} from {version}"
 
 
 async def _repeat(write: Callable[[], Awaitable[object]]) -> None:

@@ -277,6 +277,12 @@ class FakeNode:
     async def preview_back_conversion(self, snapshot, version, liveness):
         return plan_back_conversions(snapshot, version, liveness)
 
+    async def open_jobs(self, _snapshot, _version):
+        return []
+
+    async def endangered_jobs(self, _snapshot):
+        return []
+
     async def parked(self, _collection, _key):
         self._fail()
         return Parked("1.0", "KeyError: 'text'", NOW_MS), "{}"

@@ -32,6 +32,7 @@ from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.record import ClusterRecord
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import RefusedCommit
+from peerupgrade.core.model.versions import Version
 from peerupgrade.core.raising.ahead import commit_after
 
 _AHEAD_MS = 1000  # as long as the master waits for the reply to any other commit
@@ -137,6 +138,16 @@ def _note_overdue(tx: Transaction, record: ClusterRecord) -> None:
         state.bake_due_ms = tx.now_ms
 
 
+def _forget_drains(tx: Transaction, before: Version | None, after: Version | None) -> None:
+    """Forget the waits for jobs above the acting version, because older jobs are still sent."""
+    if before is not None and after is not None:
+        tx.state.steps = {
+            key: hook
+            for key, hook in tx.state.steps.items()
+            if not (hook.may_be_drain and hook.version > min(before, after))
+        }
+
+
 def commit(tx: Transaction, request: Commit) -> Reply:
     """Store the master's decision, unless the record or the members have changed since its read."""
     state, record = tx.state, tx.state.record
@@ -176,6 +187,7 @@ def commit(tx: Transaction, request: Commit) -> Reply:
         new = replace(new, level_revision=revision)
     if new.floor != record.floor:
         new = replace(new, floor_revision=revision, floor_at_ms=tx.now_ms)
+        _forget_drains(tx, record.acting, new.acting)
     _expect_longer(tx, request.clock_step_ms)  # mutant: R96 stopped
     tx.write(new, request.kind, record.master, request.inputs, is_routine=request.is_routine)
     if request.raise_ahead is not None:

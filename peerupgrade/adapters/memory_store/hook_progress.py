@@ -24,11 +24,15 @@ def current_hooks(state: StoreState) -> dict[str, HookState]:
 
     Hooks below the data version run only on an order, but they can forbid a downgrade. The newest
     such version of each phase suffices, because a downgrade past an older one passes that one, too.
+    Only the core can tell whether a hook with a drain's name is a drain of an older release, so
+    such a hook is always returned, and hides no other.
     """
     record = state.record
     if not has_formed(record):
         return dict(state.steps)
-    past = (hook for hook in state.steps.values() if hook.version < record.data)
+    past = (
+        one for one in state.steps.values() if one.version < record.data and not one.may_be_drain
+    )
     newest = dict(sorted((hook.phase, hook.version) for hook in past if hook.forbids_downgrade))
     return {
         key: hook
@@ -36,6 +40,7 @@ def current_hooks(state: StoreState) -> dict[str, HookState]:
         if hook.version >= record.data
         or hook.version == newest.get(hook.phase)
         or key in record.ordered_hooks
+        or (hook.may_be_drain and not hook.is_drain)
     }
 
 

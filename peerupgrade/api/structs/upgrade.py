@@ -383,6 +383,26 @@ class Obstacle(Response, frozen=True, kw_only=True):
     remedy: str = ""
 
 
+class OpenJobs(Response, frozen=True, kw_only=True):
+    """The jobs of one `Backlog` that were sent under a newer version than that of a downgrade.
+
+    Attributes:
+        backlog: The name of the backlog.
+        jobs: The number of those jobs that are not done.
+        schedules: The number of tasks with repeated schedules, which keep sending such jobs.
+        is_complete: Whether the whole backlog was read. Otherwise there may be more.
+        evidence: The same as a sentence.
+        warning: That sentence with its remedies, as it appears among the plan's warnings.
+    """
+
+    backlog: str = ""
+    jobs: int = 0
+    schedules: int = 0
+    is_complete: bool = False
+    evidence: str = ""
+    warning: str = ""
+
+
 class DowngradePlan(Freshness, frozen=True, kw_only=True):
     """Whether the cluster can return to an older version.
 
@@ -396,6 +416,7 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
         waits_for: The nodes that do not answer. It ends only once they are back, or excluded.
         gives_up: The release whose rollout would be rolled back; otherwise null.
         repeats: The rollout that does this already, or has done it; otherwise null.
+        open_jobs: The backlogs that have jobs of newer versions; null if the node does not count.
         conversions: The collections with records in newer formats, if `convert_back` was given.
     """
 
@@ -412,6 +433,7 @@ class DowngradePlan(Freshness, frozen=True, kw_only=True):
     gives_up: str | None = None
     repeats: AcceptedRollout | None = None
     conversions: tuple[BackConversion, ...] = ()
+    open_jobs: tuple[OpenJobs, ...] | None = None
 
 
 class Admission(Response, frozen=True, kw_only=True):

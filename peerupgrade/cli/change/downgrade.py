@@ -15,6 +15,7 @@ from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster, ClusterRecord
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.cli.change import open_jobs
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
@@ -90,6 +91,9 @@ async def start(
     *,
     reason: Reason = "",
     wait: Annotated[bool, flag("Wait until every node operates at it.")] = False,
+    wait_for_jobs: Annotated[
+        bool, flag("Like --wait, and then wait until no queued job has a newer version.")
+    ] = False,
     convert_back: ConvertBack = False,
     by: By = None,
     target: Target = DEFAULT,
@@ -105,6 +109,9 @@ async def start(
     release serves only afterwards, so add --wait before you deploy it. Until then, `peerupgrade
     release` aborts the downgrade.
 
+    The command warns of the open jobs of newer versions that a `Backlog` has recorded. With
+    --wait-for-jobs, it ends only once they are done, so keep the newer workers running.
+
     With --wait the exit code is 0 once every node operates at the version, and its release may
     serve. It is 5 if the master has refused the downgrade, or if the conversion was aborted or
     needs an operator. If the cluster has gone back to the version already, the command changes
@@ -117,11 +124,14 @@ async def start(
     """
     chosen = choose(target)
     client = chosen.client
+    if wait_for_jobs:
+        await open_jobs.check_can_wait(client, version)
+    wait = wait or wait_for_jobs
     cluster = await client.cluster()
     if await has_requested(client, cluster, version):
         requested: ClusterRecord = cluster
     elif await has_gone_back(client, cluster, version):
-        return await _repeat(client, cluster, target, wait=wait)
+        return await _repeat(client, cluster, target, wait=wait, for_jobs=wait_for_jobs)
     else:
         if convert_back and not target.as_json:
             _print_conversions(await client.plan_downgrade(version=version, convert_back=True))
@@ -133,6 +143,7 @@ async def start(
         message = f"the downgrade to {version} is requested; the master decides in a moment"
         if convert_back:
             message += f". Deploy {version} only after the conversion; see peerupgrade data show"
+        await open_jobs.warn(client, version)
         target.print_outcome(client, message)
         return ExitCode.OK
     # If no node runs that could decide, this command is the master until the end.
@@ -140,7 +151,9 @@ async def start(
         if await is_lowered(client, requested.downgrades, settled=True):
             # The cluster may spell the version differently.
             lowered_to = requested.downgrade.version if requested.downgrade else version
-            return await _finish(client, lowered_to, target, convert_back=convert_back)
+            return await _finish(
+                client, lowered_to, target, convert_back=convert_back, for_jobs=wait_for_jobs
+            )
     if not target.printed_json(client):
         await print_refusal(client)
     return ExitCode.NOT_SETTLED
@@ -172,34 +185,44 @@ async def has_gone_back(client: Client, cluster: Cluster, version: str) -> bool:
     return False
 
 
-async def _repeat(client: Client, cluster: Cluster, target: Target, *, wait: bool) -> int:
+async def _repeat(
+    client: Client, cluster: Cluster, target: Target, *, wait: bool, for_jobs: bool
+) -> int:
     """Answer the repetition of a downgrade that has lowered the acting version already."""
     version, converts = plain(cluster.acting), cluster.converting_back_from is not None
-    if wait and (converts or cluster.settled is False):
+    if wait and (for_jobs or converts or cluster.settled is False):
         if not converts:
             await is_lowered(client, cluster.downgrades - 1, settled=True)
-        return await _finish(client, cluster.acting or "", target, convert_back=converts)
+        return await _finish(
+            client, cluster.acting or "", target, convert_back=converts, for_jobs=for_jobs
+        )
     message = f"nothing was changed: the cluster has gone back to {version} already"
     if converts:
         message += f". Deploy {version} only after the conversion; see peerupgrade data show"
     elif cluster.hold is not None:
         message += f". Once {version} is deployed, end the hold with peerupgrade release"
     await client.cluster()  # --json prints the latest response
+    told = await open_jobs.warn(client, cluster.acting or "")
     target.print_outcome(client, message)
     if wait:
-        await print_problems(client)
+        await print_problems(client, told)
     return ExitCode.OK
 
 
-async def _finish(client: Client, version: str, target: Target, *, convert_back: bool) -> int:
+async def _finish(
+    client: Client, version: str, target: Target, *, convert_back: bool, for_jobs: bool
+) -> int:
     """Print the outcome of a downgrade, once its records are converted back."""
     failure = await conversion_failure(client, version) if convert_back else ""
+    if for_jobs and not failure:
+        failure = await open_jobs.wait_failure(client, version)
+    told = "" if failure else await open_jobs.warn(client, version)
     success = f"all nodes operate at {version}, and the acting version is held"
     if convert_back:
         success += f". Now deploy {version}, and only then end the hold with peerupgrade release"
     target.print_outcome(client, failure or success)
     if not failure:
-        await print_problems(client)
+        await print_problems(client, told)
     return ExitCode.NOT_SETTLED if failure else ExitCode.OK
 
 

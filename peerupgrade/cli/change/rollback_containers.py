@@ -14,7 +14,7 @@ from contextlib import nullcontext
 
 from peerupgrade.api.client import Client
 from peerupgrade.api.structs.upgrade import DowngradePlan
-from peerupgrade.cli.change import downgrade
+from peerupgrade.cli.change import downgrade, open_jobs
 from peerupgrade.cli.change.upgrade import Control
 from peerupgrade.cli.options.common import author
 from peerupgrade.cli.options.target import ChosenNode, next_poll
@@ -68,10 +68,11 @@ async def follow(node: ChosenNode, control: Control, version: str) -> int:
             failure = await _failure(node, version, waits=control.waits)
     except TimeoutError:
         failure = f"the time of --timeout is over; do not deploy {version} yet, see peerupgrade why"
-    for message in [failure] if failure else await _next_steps(client, version):
+    messages = [failure] if failure else await _next_steps(client, version)
+    for message in messages:
         print_message(message)
     if control.waits and not failure:
-        await print_problems(client)
+        await print_problems(client, told=" ".join(messages))
     await client.upgrade()  # last, because --json prints the latest response
     control.printed_json(client)
     return ExitCode.NOT_SETTLED if failure else ExitCode.OK
@@ -114,4 +115,4 @@ async def _next_steps(client: Client, version: str) -> list[str]:
         "a hold remains, so that the newer behaviour does not return; once the faulty code runs"
         " nowhere, end it with peerupgrade release"
     )
-    return [state, deploy, hold] if cluster.all_holds else [state, deploy]
+    return [state, *open_jobs.warnings_in(plan), deploy, *([hold] if cluster.all_holds else [])]

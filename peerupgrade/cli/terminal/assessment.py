@@ -78,8 +78,11 @@ def print_as_messages(lines: Iterable[tuple[str, str]]) -> None:
         print_message(f"{name}: {text}")
 
 
-async def print_problems(client: Client) -> None:
-    """Print what is wrong and what is not checked, after a wait that has no screen of its own."""
+async def print_problems(client: Client, told: str = "") -> None:
+    """Print what is wrong and what is not checked, after a wait that has no screen of its own.
+
+    Warnings that are in the text `told` are left out.
+    """
     with suppress(NotFoundError, UnavailableError):  # the wait has succeeded all the same
         assessment = await ask_for_assessment(client, await client.upgrade())
-        print_as_messages((*warning_lines(assessment.problems), *unchecked_lines(assessment)))
+        print_as_messages((*warning_lines(assessment.problems, told), *unchecked_lines(assessment)))

@@ -7,6 +7,7 @@ from peerupgrade.core.data.progress import format_version
 from peerupgrade.core.data.readers import unreadable_with
 from peerupgrade.core.explain.older_everywhere import rollback_remedy
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
+from peerupgrade.core.model import groups
 from peerupgrade.core.model.rules import Rule, rule_text
 from peerupgrade.core.model.schemes import last_listed
 from peerupgrade.core.model.snapshot import REFUSAL_MS, FormedSnapshot, Snapshot, is_formed
@@ -48,6 +49,19 @@ def refused_release(
         f" {max(0, now_ms - refused.at_ms) // 1000} s ago, because {why}"
     )
     return refused.id, evidence, f"{remedy}; the node's own error says more"
+
+
+def release_of_workers(snapshot: FormedSnapshot) -> Version:
+    """Return the oldest release that may soon take queued jobs.
+
+    That is the acting version, unless an older release has tried to join. `why` then advises going
+    back to that release.
+    """
+    refused, older = snapshot.refused_release, refused_as_old(snapshot)
+    releases = [snapshot.record.acting, *(version for version, _ in groups.by_installed(snapshot))]
+    if older and refused is not None and snapshot.now_ms < refused.at_ms + REFUSAL_MS:
+        releases.append(older)
+    return min(releases)
 
 
 def _way_back(snapshot: FormedSnapshot, older: Version) -> str:

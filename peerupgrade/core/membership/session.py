@@ -211,6 +211,7 @@ class Session:
             steps=found.steps,
             collections=found.collections,
             reversible=found.reversible,
+            backlogs=found.backlogs,
             installs=found.installs,
             installs_by_hand=not found.installs,
             restarts=found.restarts,

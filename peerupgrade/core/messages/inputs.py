@@ -278,6 +278,7 @@ class CallbacksChanged(Struct, frozen=True):
     checks: tuple[Check, ...]
     probing: Probing | None
     reversible: Mapping[str, tuple[Version, ...]] | None = None
+    backlogs: tuple[str, ...] | None = None
 
 
 class WatchPeers(Struct, frozen=True):

@@ -34,6 +34,7 @@ class HookPhase(StrEnum):
 # that a rollback is safe.
 NO_CHECKPOINT = "null"
 REVERSIBLE = '"reversible"'
+DRAIN = "drain-"  # begins the name of the migration in which a `Backlog` waits for older jobs
 
 
 class HookState(Struct, frozen=True):
@@ -74,15 +75,26 @@ class HookState(Struct, frozen=True):
         return self.name.startswith(f"{self.phase}_command #")  # programs cannot use such a name
 
     @property
+    def may_be_drain(self) -> bool:
+        """True if it is named like a wait for older jobs; see `core/data/drains.py`."""
+        return self.phase == HookPhase.MIGRATION and self.name.startswith(DRAIN)
+
+    @property
+    def is_drain(self) -> bool:
+        """True if it is known to be a wait for older jobs, which changes nothing."""
+        return self.may_be_drain and self.is_repeatable
+
+    @property
     def forbids_downgrade(self) -> bool:
         """True if this hook, once it has begun, rules out a downgrade to below the hook's version.
 
         A function of the program always rules out the downgrade. An agent's command runs for every
         version, so the same rule would forbid all downgrades. A command therefore counts only if it
-        is a migration of which some attempt has not reported that it can be reversed.
+        is a migration of which some attempt has not reported that it can be reversed. A drain is
+        no function of the program, and never counts.
         """
         if not self.is_command:
-            return True
+            return not self.is_drain
         return self.phase == HookPhase.MIGRATION and self.checkpoint != REVERSIBLE
 
 

@@ -188,6 +188,9 @@ class Profile(Struct, frozen=True, kw_only=True):
     # The formats of its collections that have a `downgrade`. With None, its release of peerupgrade
     # cannot convert documents back.
     reversible: Annotated[Mapping[str, tuple[Version, ...]] | None, levels.ANY] = None
+    # Those of its collections in which a `Backlog` records jobs. With None, its release of
+    # peerupgrade does not say so, and takes the wait for jobs for a migration like any other.
+    backlogs: Annotated[tuple[str, ...] | None, levels.ANY] = None
     # Whether its release of peerupgrade runs jobs on other nodes than the master (R90).
     takes_job_locks: Annotated[bool, levels.ANY] = False
     past_jobs: Annotated[PastJobs | None, levels.ANY] = None  # None without an earlier release

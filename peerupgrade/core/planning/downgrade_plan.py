@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.data.open_jobs import OpenJobs
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness, Verdict
 from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.names import names_in_prose, sort_naturally
@@ -43,6 +44,7 @@ class DowngradePlan(Struct, frozen=True):
         strategy: The options that apply; None if nothing is installed.
         gives_up: The release whose rollout is rolled back, if that is what the command does.
         repeats: The rollout that does this already, or has done it.
+        open_jobs: The queued jobs of newer versions, which only a read of the backlogs can tell.
     """
 
     obstacles: tuple[Obstacle, ...]
@@ -52,6 +54,7 @@ class DowngradePlan(Struct, frozen=True):
     strategy: Strategy | None = None
     gives_up: Version | None = None
     repeats: Rollout | EndedRollout | None = None
+    open_jobs: tuple[OpenJobs, ...] = ()
 
 
 def plan_lowering(

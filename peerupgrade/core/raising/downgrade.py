@@ -23,7 +23,8 @@ older release could also have returned right after those hooks (R61). Newer docu
 still forbid it. The same rules apply if the version rose for a startup that has not succeeded,
 whatever else runs (R68).
 
-An operator can have newer documents converted back instead; see `back_conversion`.
+An operator can have newer documents converted back instead; see `back_conversion`. A wait for older
+jobs is no obstacle, even if it has not ended; see `core/data/drains.py`.
 
 Operators, plans and the master all use the same list of `obstacles`.
 """
@@ -36,8 +37,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.core.data.drains import (
+    changing_versions,
+    known_drains,
+    waits_only_for_jobs,
+    without_drains,
+)
 from peerupgrade.core.data.migrations import owed_notes
-from peerupgrade.core.data.progress import due_hooks, format_version, has_command, hook_versions
+from peerupgrade.core.data.progress import due_hooks, format_version, has_command
 from peerupgrade.core.data.readers import stored_documents
 from peerupgrade.core.messages.requests import SetDowngrade
 from peerupgrade.core.model.history import HistoryKind
@@ -117,7 +124,7 @@ def obstacles(
     # (R61).
     has_no_operating_member = _has_no_operating_member(snapshot)  # mutant: R61
     has_failed = has_no_operating_member or is_paused_for_startup(record)
-    may_abort_upgrade = has_failed or (converts_back and _is_only_conversion_left(snapshot))
+    may_abort_upgrade = has_failed or _is_only_waiting_left(snapshot, converts_back=converts_back)
     return [
         *_activity_obstacles(
             snapshot,
@@ -128,17 +135,20 @@ def obstacles(
         *_member_obstacles(snapshot, target, has_no_operating_member=has_no_operating_member),
         *(conversion_obstacles if converts_back else _document_obstacles)(snapshot, target),
         *_hook_obstacles(snapshot, target, has_failed=has_failed),
+        *_drain_obstacles(snapshot, target, has_failed=has_failed),
         *_forgotten_migration_obstacles(snapshot),
     ]
 
 
-def _is_only_conversion_left(snapshot: FormedSnapshot) -> bool:
-    """True if the members have nothing left to do but the conversion, which may never succeed."""
+def _is_only_waiting_left(snapshot: FormedSnapshot, *, converts_back: bool) -> bool:
+    """True if the upgrade waits only for older jobs or the conversion, which may never succeed."""
     record = snapshot.record
     has_newer = (highest_installed(snapshot) or record.acting) > record.acting
     # The migration of a stopped program has left a trace if it has begun, unless writes were lost.
     may_have_begun = record.may_have_lost_hooks and owed_notes(snapshot)
-    return not (has_newer or record.is_raising or due_hooks(snapshot) or may_have_begun)
+    if has_newer or record.is_raising or may_have_begun:
+        return False
+    return waits_only_for_jobs(snapshot) if due_hooks(snapshot) else converts_back
 
 
 def _has_no_operating_member(snapshot: FormedSnapshot) -> bool:
@@ -262,9 +272,7 @@ def _hook_obstacles(
     it, because reaching its version has made it due. With `has_failed`, the newer release has
     failed, and its `before` hooks are ignored (R61).
     """
-    hooks = {
-        (hook.phase, hook.version) for hook in snapshot.steps.values() if hook.forbids_downgrade
-    }
+    hooks = {(one.phase, one.version) for one in without_drains(snapshot) if one.forbids_downgrade}
     record = snapshot.record
     hooks |= {(HookPhase.MIGRATION, note.migration.version) for note in record.open_notes}
     # The store has every migration that has begun since the raise, unless it has lost writes.
@@ -274,7 +282,7 @@ def _hook_obstacles(
             (str(phase), version)
             for phase in HookPhase
             if not has_command(member, phase)
-            for version in hook_versions(member, phase)
+            for version in changing_versions(member, phase)
         }
     commands = {(hook.phase, hook.version) for hook in snapshot.steps.values() if hook.is_command}
     for phase, version in sorted(hooks, key=lambda hook: (hook[1], hook[0])):
@@ -285,6 +293,23 @@ def _hook_obstacles(
             elif phase == HookPhase.MIGRATION:
                 evidence += " (one that was skipped counts as run)"
             yield Obstacle(Rule.HOOK_HAS_RUN, evidence, (fix_instead(version),))
+
+
+def _drain_obstacles(
+    snapshot: FormedSnapshot, target: Version, *, has_failed: bool
+) -> Iterator[Obstacle]:
+    """Yield an obstacle if the master would refuse, because it takes a drain for a migration."""
+    record = snapshot.record
+    master = snapshot.members.get(record.master)
+    if master is None or master.backlogs is not None or master.has_lease_ended(snapshot.now_ms):
+        return
+    drains = (one for one in known_drains(snapshot) if one.key in snapshot.steps or not has_failed)
+    if any(target < hook.version <= record.acting for hook in drains):
+        yield Obstacle(
+            Rule.OLDER_RELEASE,
+            f"peerupgrade on {master.id}, the master, is too old to go back past a wait for jobs",
+            (fix("upgrade peerupgrade on {nodes}, or stop {them}", master.id),),
+        )
 
 
 def _forgotten_migration_obstacles(snapshot: FormedSnapshot) -> Iterator[Obstacle]:

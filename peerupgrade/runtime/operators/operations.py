@@ -127,6 +127,7 @@ class Operations:
     _last_snapshot_at_ms: int = field(default=0, init=False)
     _store_failing_since_s: float | None = field(default=None, init=False)
     _have_run: set[Migration] = field(default_factory=set, init=False)
+    _without_newer_jobs: set[tuple[int, int]] = field(default_factory=set, init=False)
 
     @property
     def _name(self) -> str:
@@ -579,7 +580,7 @@ class Operations:
     @property
     def shared_data(self) -> SharedData:
         """The commands about records that the HTTP interface is built on; use `Client` for them."""
-        return SharedData(self.ports.store, self._snapshot, self.submit)
+        return SharedData(self.ports.store, self._snapshot, self.submit, self._without_newer_jobs)
 
     # --- rehearsal --------------------------------------------------------------------------------
 

@@ -9,12 +9,14 @@ import msgspec
 from msgspec.structs import replace
 
 from peerupgrade.adapters.ports import Store
+from peerupgrade.core.data.open_jobs import OpenJobs
 from peerupgrade.core.data.readers import orphaned_documents
+from peerupgrade.core.explain.refused_release import release_of_workers
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.messages.replies import Fetched, Reply, Resolved
 from peerupgrade.core.messages.requests import DROP_PAGE, Fetch, Resolve
 from peerupgrade.core.model.collections import CollectionView, Parked
-from peerupgrade.core.model.snapshot import Snapshot
+from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.back_conversions import PlannedBackConversion, plan_back_conversions
@@ -22,6 +24,7 @@ from peerupgrade.core.refusals import unverified_error
 from peerupgrade.errors import PeerUpgradeError, UnavailableError
 from peerupgrade.runtime.collections import types
 from peerupgrade.runtime.collections.remote_rehearsal import rehearse_on
+from peerupgrade.runtime.operators.job_counts import count_open_jobs
 
 _SAMPLE = 1000  # documents of each collection
 
@@ -33,6 +36,7 @@ class SharedData:
     store: Store
     read: Callable[[], Awaitable[Snapshot]]
     submit: Callable[[Resolve], Awaitable[Reply]]
+    without_newer_jobs: set[tuple[int, int]]  # by epoch and number of downgrades
 
     async def preview_back_conversion(
         self, snapshot: Snapshot, version: Version, liveness: Liveness
@@ -54,6 +58,26 @@ class SharedData:
         except PeerUpgradeError as error:  # a preview must not stand in the way of a rollback
             return replace(planned, no_sample=error.message)
         return replace(planned, rehearsal=tried)
+
+    async def open_jobs(self, snapshot: Snapshot, version: Version) -> list[OpenJobs]:
+        """Count the queued jobs that were sent under a newer version than `version`."""
+        return await count_open_jobs(self.store, snapshot, version) if is_formed(snapshot) else []
+
+    async def endangered_jobs(self, snapshot: Snapshot) -> list[OpenJobs]:
+        """Count the queued jobs that are newer than a release whose workers may soon take them."""
+        if not is_formed(snapshot):
+            return []
+        record, version = snapshot.record, release_of_workers(snapshot)
+        # Nobody sends newer jobs once a downgrade has settled. Without this memory, every `why`
+        # would read the backlogs for the rest of the cluster's life.
+        is_final = version == record.acting and record.is_settled and snapshot.verified
+        state = (record.epoch, record.downgrades)
+        if is_final and state in self.without_newer_jobs:
+            return []
+        found = await self.open_jobs(snapshot, version)
+        if is_final and not (found or snapshot.missing_partitions):
+            self.without_newer_jobs.add(state)
+        return found
 
     async def parked(self, collection: str, key: str) -> tuple[Parked, str] | None:
         """Return why a document is parked, and its stored value as Python's notation; or None."""

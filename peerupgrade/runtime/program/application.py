@@ -83,6 +83,7 @@ class Application:
     Attributes:
         switches: The callbacks that run before the node behaves as another version.
         turns: The callbacks for the steps of this node's upgrade, such as install and restart.
+        backlogs: The names of the collections in which a `Backlog` records jobs.
         latency: The latency of the application's own requests for shared data.
         measured: The node's metrics.
         look_up: Returns an error for each of the agent's commands that could not run in an upgrade
@@ -104,6 +105,7 @@ class Application:
         self.health_checks = HealthChecks()
         self.upgrade_checks = UpgradeChecks()
         self.collections: dict[str, Collection] = {}
+        self.backlogs: set[str] = set()
         self.databases: list[Database] = []
         self.latency = LatencyMeter()
         self.measured = Measurements()

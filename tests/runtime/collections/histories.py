@@ -22,6 +22,7 @@ from peerupgrade.core.model.ways import Act
 from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.errors import DataError, RefusedError, StaleVersionError, UnavailableError
+from tests.runtime.collections.history_jobs import Jobs
 from tests.runtime.collections.release_series import Habit, draw_releases
 
 WEB, WORKER = "web", "worker"
@@ -50,11 +51,16 @@ class History:
         self._writing = {WEB: asyncio.Lock(), WORKER: asyncio.Lock()}
         self._model = {}  # key -> possible amounts; several only after a write without a reply
         self._backups = []
+        self._jobs = Jobs(seed, self.story, is_used=Habit.QUEUES_JOBS in habits)
 
     @property
     def operations(self):
+        return self._node.operations
+
+    @property
+    def _node(self):
         node, _ = self._running.get(WEB) or self._running[WORKER]
-        return node.operations
+        return node
 
     @property
     def _current(self):
@@ -68,8 +74,11 @@ class History:
             await self._check()
             for _ in range(self._steps):
                 self._backups.append((self._store.back_up(), dict(self._model), self._current))
+                earlier = self._current
+                await self._jobs.send(self._node)
                 await self._rng.choice(self._possible_steps())()
                 await self._check()
+                self._jobs.check_drained(earlier, self._current)
         except Exception as error:
             error.add_note("\n".join(self.story))
             raise
@@ -132,6 +141,7 @@ class History:
                 await self.operations.run_command(request)
             except RefusedError as refusal:
                 self.story.append(f"  refused: {refusal.message}")
+                self._jobs.check_refusal(refusal, version, migrated=self.effects)
                 return
             record = await self._until(
                 "the downgrade ends",
@@ -139,6 +149,7 @@ class History:
             )
             if str(record.acting) == version:
                 self._installed.pop()
+                await self._jobs.hand_to_older_workers(self._node, version)
                 await self._install_current()
                 await self.operations.submit(ReleaseHold("ann"))
 
@@ -151,6 +162,7 @@ class History:
         await self._store.restore(backup)
         self._model = dict(model)
         await self._until("the store is verified", lambda now: now.epoch > before.epoch)
+        await self._jobs.follow_restore(self._node)
         async with self._under_writes():
             await self._come_to_rest()
 
@@ -161,6 +173,7 @@ class History:
         await self._stop(name)
         node = self._store.make_node(name, release.version)
         release.declare_formats(node)
+        self._jobs.declare(node, release)
         if name == WEB:
             release.declare_migrations(node, self.effects)
         try:
@@ -236,6 +249,8 @@ class History:
             reply = await self.operations.ports.store.call(ReadSnapshot())
             if isinstance(reply, SnapshotRead) and holds(reply.snapshot.record):
                 return reply.snapshot.record
+            if isinstance(reply, SnapshotRead):
+                await self._jobs.work(self._node, reply.snapshot.record)
             await asyncio.sleep(_POLL_S)
         await self._check_values(("web-never-rewritten",))  # this may be the better explanation
         raise AssertionError(f"waited in vain until {what}: {[one.code for one in blockers]}")

@@ -11,6 +11,7 @@ class Habit(StrEnum):
     DELETES_FORMATS = "deletes_formats"  # a release keeps only what its predecessor has written
     SKIPS_RELEASES = "skips_releases"
     GOES_BACK = "goes_back"
+    QUEUES_JOBS = "queues_jobs"
     RESTORES_BACKUPS = "restores_backups"
     STOPS_A_PROGRAM = "stops_a_program"  # the only program with migrations misses the raise
 

@@ -3,7 +3,11 @@
 --
 -- Older releases keep no index of the hooks, so this goes through their keys: "PHASE VERSION NAME".
 
--- The same rule as `forbids_downgrade` in core/model/hooks.py.
+local function may_be_drain(key)
+  return string.find(key, '^migration %S+ drain%-')
+end
+
+-- The same rule as `forbids_downgrade` in core/model/hooks.py, for a hook that cannot be a drain.
 local function forbids_downgrade(steps, key, phase)
   if not string.find(key, '_command #', 1, true) then
     return true
@@ -17,13 +21,15 @@ local function current_hooks(steps)
   for i, key in ipairs(keys) do
     local phase, version = string.match(key, '^(%S+) (%S+)')
     phases[i], versions[i] = phase, version
-    if version > (newest[phase] or '') and version < record.data_key and forbids_downgrade(steps, key, phase) then
+    if version > (newest[phase] or '') and version < record.data_key and not may_be_drain(key)
+      and forbids_downgrade(steps, key, phase) then
       newest[phase] = version
     end
   end
   local found, ordered = {}, ordered_hooks()
   for i, key in ipairs(keys) do
-    if versions[i] >= record.data_key or versions[i] == newest[phases[i]] or ordered[key] then
+    if versions[i] >= record.data_key or versions[i] == newest[phases[i]] or ordered[key]
+      or (may_be_drain(key) and cjson.decode(redis.call('HGET', steps, key)).is_repeatable ~= '1') then
       found[#found + 1] = key
       found[#found + 1] = redis.call('HGET', steps, key)
     end

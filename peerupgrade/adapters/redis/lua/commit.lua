@@ -122,6 +122,14 @@ if new.level ~= record.level then
 end
 if new.floor_key ~= record.floor_key then
   new.floor_revision, new.floor_at_ms = new.revision, text(now_ms)
+  -- Older jobs are still sent, so a wait for them above the acting version must begin again.
+  local steps = string.match(KEYS[6], '^(.*:)collections$') .. 'steps'
+  local acting = is_downgrade and new.acting_key or record.acting_key
+  for _, key in ipairs(redis.call('HKEYS', steps)) do
+    if (string.match(key, '^migration (%S+) drain%-') or '') > acting then
+      redis.call('HDEL', steps, key)
+    end
+  end
 end
 if request.clock_step_ms ~= '0' and own._stopped then -- the skipped time does not count for their return (R96)
   local nodes = cjson.decode(own._stopped)

@@ -177,7 +177,7 @@ _FIELDS: Mapping[Domain, tuple[object, ...]] = {
         Profile.taken_gossip, Profile.reports_probes, Profile.asks_version, Profile.lacks_restart,
         Profile.collections, Profile.prepares, Profile.installs_by_hand, Profile.catches_up,
         PersistedState.newest_release, Membership.wants_snapshot, Membership.snapshot,
-        Membership.snapshot_s, Registration.unreadable, Profile.reversible,
+        Membership.snapshot_s, Registration.unreadable, Profile.reversible, Profile.backlogs,
         ClusterRecord.back_conversion,
         Member.steps, Member.preparation, Member.delays_ms, Report.delays_ms,
         Tombstone.id, Tombstone.by, Tombstone.reason, Tombstone.at_ms,
