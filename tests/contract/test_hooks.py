@@ -14,6 +14,7 @@ from peerupgrade.core.messages.requests import (
     SkipMigration,
 )
 from peerupgrade.core.model.migration_notes import Migration, MigrationNote, NoteState
+from peerupgrade.core.model.record import Downgrade
 from tests.contract import stage as base
 from tests.contract.stage import (
     HOUR_MS,
@@ -197,6 +198,29 @@ async def test_a_read_leaves_out_most_past_hooks(stage, phase, hook, checkpoint,
     await stage.call(commit(stage, acting=V3, prepared=V3, data=V3))
     assert await hooks_read(stage) == [(phase, forbidding), (phase, V3)]
     assert await hooks_read(stage, all_hooks=True) == every
+
+
+@pytest.mark.parametrize("is_repeatable", [True, False], ids=["drain", "perhaps a drain"])
+async def test_a_drain_hides_no_past_migration(stage, is_repeatable):
+    await raising(stage, V3)
+    await stage.call(commit(stage, acting=V3, prepared=V3))
+    await stage.call(commit(stage, settled_revision=stage.state.record.raised_revision))
+    await told(stage, save(stage, "migration", V11), Done)
+    await told(stage, save(stage, "migration", name="drain-a", is_repeatable=is_repeatable), Done)
+    await stage.call(commit(stage, data=V3))
+    versions = [V11] if is_repeatable else [V11, V2]
+    assert await hooks_read(stage) == [("migration", version) for version in versions]
+
+
+async def test_a_downgrade_forgets_only_the_drains_above_its_version(stage):
+    await migrating(stage)
+    for version, name in ((V11, "drain-a"), (V2, "drain-a"), (V2, "fill")):
+        await told(stage, save(stage, "migration", version, name=name), Done)
+    asked = Downgrade(V11, "ann", "", 0, formats_enforced=True)
+    await told(stage, commit(stage, downgrade=asked), Done)
+    await told(stage, commit(stage, **acting(V11), downgrade=None, downgrades=1), Done)
+    left = {(hook.version, hook.name) for hook in stage.state.steps.values()}
+    assert left == {(V11, "drain-a"), (V2, "fill")}
 
 
 def decide(stage, state):

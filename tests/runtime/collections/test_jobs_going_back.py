@@ -1,0 +1,196 @@
+"""A downgrade names the newer jobs of a `Backlog`, and a wait for older ones does not forbid it."""
+
+import asyncio
+import json
+import sys
+from uuid import uuid4
+
+import pytest
+import pytest_asyncio
+
+from peerupgrade.api.routes import HANDLERS, Handlers
+from peerupgrade.api.structs.base import NoParameters
+from peerupgrade.api.structs.requests import PlanDowngrade
+from peerupgrade.core.model.schemes import parse_version
+from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
+from peerupgrade.integrations.backlog import Backlog
+from peerupgrade.runtime.operators import job_counts
+from tests.runtime.collections.conftest import Cluster
+from tests.support.values import replace
+
+pytestmark = pytest.mark.asyncio
+
+V1 = parse_version("1.0")
+
+
+class Shop(Cluster):
+    """One node, whose releases have a backlog, and call `drain_before` for some versions."""
+
+    async def install(self, version, *drains, also=lambda _node: None, waits=True):
+        def register(node):
+            self.backlog = Backlog(node, ttl_s=0)
+            for drain in drains:
+                self.backlog.drain_before(drain)
+            also(node)
+
+        if self.nodes:
+            await self.stop("a")
+        self.node = await self.start("a", version, register, lowest_supported="1.0")
+        await self.node.wait_settled(version)
+        if waits:
+            await self.data_is(version)
+
+    async def ask(self, endpoint, request):
+        return await HANDLERS[endpoint](Handlers(self.node.operations), request)
+
+    async def plan(self):
+        return await self.ask("plan_downgrade", PlanDowngrade(version="1.0"))
+
+    async def rules(self):
+        return [obstacle.rule for obstacle in (await self.plan()).obstacles]
+
+    async def go_back(self):
+        await self.node.operations.run_command(RequestDowngrade(V1, "ann"))
+
+        async def is_back():
+            record = self.node.status().record
+            return record.acting == V1 and record.is_settled
+
+        await self.until(is_back)
+
+    async def waits_for_jobs(self):
+        async def has_begun():
+            return any(subject == "2.0 drain-jobs" for _, subject in await self.blockers())
+
+        await self.until(has_begun, within_s=30)
+
+    async def begin(self, *words):
+        place = "--cluster", self.name, "--store", self.server.url
+        command = sys.executable, "-m", "peerupgrade", *words, *place
+        pipe = asyncio.subprocess.PIPE
+        return await asyncio.create_subprocess_exec(*command, stdout=pipe, stderr=pipe)
+
+    async def run(self, *words):
+        process = await self.begin(*words)
+        out, err = await process.communicate()
+        return process.returncode, out.decode(), " ".join(err.decode().split())
+
+
+@pytest_asyncio.fixture
+async def shop(server, tmp_path):
+    shop = Shop(server, tmp_path)
+    await shop.install("1.0")
+    yield shop
+    await shop.aclose()
+
+
+def migration(version, name):
+    async def migrate(_context):
+        pass
+
+    return lambda node: node.migration(version, name=name)(migrate)
+
+
+async def test_the_command_warns_of_newer_jobs_and_waits_only_if_asked(shop):
+    await shop.install("2.0", "2.0")
+    await shop.backlog.add("1.0")
+    jobs = [await shop.backlog.add("2.0") for _ in range(2)]
+    code, out, err = await shop.run("downgrade", "start", "1.0", "--wait", "--json")
+    assert (code, json.loads(out)["acting"], err.count("has 2 open jobs")) == (0, "1.0", 1)
+
+    waiting = await shop.begin("downgrade", "start", "1.0", "--wait-for-jobs")
+    async with asyncio.timeout(60):
+        for job, count in zip(jobs, (b"2 open jobs", b"1 open job"), strict=True):
+            await waiting.stderr.readuntil(count)
+            assert waiting.returncode is None
+            await shop.backlog.remove(job)
+        assert b"all nodes operate at 1.0" in (await waiting.communicate())[1]
+    assert waiting.returncode == 0
+
+
+async def test_a_drain_that_still_waits_forbids_nothing_and_begins_again(shop):
+    await shop.backlog.add("1.0")
+    await shop.install("2.0", "2.0", waits=False)
+    await shop.waits_for_jobs()
+    await shop.go_back()
+    assert (await shop.plan()).open_jobs == ()
+
+
+async def test_the_next_upgrade_waits_for_the_jobs_from_after_a_downgrade(shop):
+    await shop.install("2.0", "2.0")
+    await shop.go_back()
+    job = await shop.backlog.add("1.0")
+    assert (await shop.run("release", "--by", "ann"))[0] == 0
+    await shop.waits_for_jobs()
+    await shop.backlog.remove(job)
+    await shop.data_is("2.0")
+
+
+async def test_a_drain_hides_no_migration_that_the_code_has_dropped(shop):
+    await shop.install("2.0", also=migration("2.0", "fill"))
+    await shop.install("3.0", "3.0")
+    await shop.install("4.0")
+    assert await shop.rules() == ["step_has_run"]
+
+
+async def test_a_migration_beside_a_drain_still_forbids_it(shop):
+    await shop.install("2.0", "2.0", also=migration("2.0", "fill"))
+    assert await shop.rules() == ["step_has_run"]
+
+
+async def test_a_drain_of_an_older_release_is_known_only_by_its_announcement(shop):
+    await shop.install("2.0", also=migration("2.0", "drain-jobs"))  # as 0.4.0 has recorded it
+    assert await shop.rules() == ["step_has_run"]
+    await shop.install("3.0")
+    assert await shop.rules() == ["step_has_run"]
+    await shop.install("3.0", "2.0")
+    assert await shop.rules() == []
+
+
+async def test_the_plan_knows_that_an_older_master_would_refuse(shop):
+    await shop.install("2.0", "2.0")
+    snapshot = (await shop.node.operations.report()).snapshot
+    older = replace(snapshot, members={"a": replace(snapshot.members["a"], backlogs=None)})
+    assert [one.rule for one in obstacles(older, V1)] == ["older_release"]
+
+
+async def test_jobs_are_counted_without_any_member_but_other_records_never(shop):
+    def also(node):
+        node.collection("pins").format("0")
+        node.collection("sessions").format("0")
+
+    await shop.install("2.0", also=also)
+    await shop.backlog.add("2.0", job="mail")
+    await shop.node.collection("pins").put("ann", "2.0")
+    await shop.node.collection("sessions").put(session := uuid4().hex, "42")
+    assert [(one.backlog, one.jobs) for one in (await shop.plan()).open_jobs] == [("jobs", 1)]
+    await shop.node.collection("sessions").put(session, "ann")
+    await shop.nodes.pop("a").stop(leave=True)
+    plan = json.loads((await shop.run("downgrade", "plan", "1.0", "--json"))[1])
+    assert [(one["backlog"], one["jobs"]) for one in plan["open_jobs"]] == [("jobs", 1)]
+
+
+async def test_a_backlog_that_was_not_read_to_its_end_does_not_count_as_empty(shop, monkeypatch):
+    await shop.install("2.0")
+    monkeypatch.setattr(job_counts, "_READING_S", 0)
+    assert "could not be read to its end" in (await shop.plan()).warnings[-1]
+
+
+async def test_the_warning_ends_with_deleted_schedules_and_lost_jobs(shop):
+    async def warnings():
+        return " ".join(one.text for one in (await shop.ask("why", NoParameters())).warnings)
+
+    async def schedules():
+        yield "report", "1.0"
+
+    await shop.install("2.0")
+    await shop.backlog.add("2.0")
+    await shop.backlog.add_schedule("report", "2.0")
+    assert not await warnings()
+    await shop.go_back()
+    await shop.backlog.add("1.0")
+    assert "1 open job and 1 repeated schedule of" in await warnings()
+    await shop.backlog.forget_schedules(schedules)
+    assert "1 open job of" in await warnings()
+    assert await shop.backlog.give_up(after="1.0") == 1
+    assert not await warnings()
