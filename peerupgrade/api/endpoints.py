@@ -225,6 +225,13 @@ class DataOperations:
         "Retry, skip or delete records that could not be converted.",
         scope=Scope.ADMIN,
     )
+    rehearse_part = Post(
+        "/v1/data/rehearse",
+        requests.RehearsePart,
+        conversion.RehearsalPart,
+        "Convert the next records of a collection, without writing.",
+        is_slow=True,
+    )
     skip_migration = Post(
         "/v1/data/skip-migration",
         requests.SkipMigration,

@@ -13,13 +13,13 @@ from peerupgrade.api.node_output import NodeEvent, OutputLine
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.base.telemetry.measurements import Measurements
 from peerupgrade.core.data.open_jobs import OpenJobs
-from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.master_jobs import JobStatus, job_statuses
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView
 from peerupgrade.core.liveness.verdicts import ALL_ALIVE, Liveness
-from peerupgrade.core.messages.replies import Reply
+from peerupgrade.core.messages.replies import Reply, Resolved
 from peerupgrade.core.messages.requests import OperatorRequest, Resolve
 from peerupgrade.core.model.collections import Parked
 from peerupgrade.core.model.migration_notes import Migration
@@ -73,10 +73,14 @@ class DataView(Protocol):
     """The part of `NodeView` that reads or deletes documents; `SharedData` implements it."""
 
     async def preview_back_conversion(
-        self, snapshot: Snapshot, version: Version, liveness: Liveness
+        self, snapshot: Snapshot, version: Version, liveness: Liveness, sample: int = ...
     ) -> list[PlannedBackConversion]: ...
     async def open_jobs(self, snapshot: Snapshot, version: Version) -> list[OpenJobs]: ...
     async def endangered_jobs(self, snapshot: Snapshot) -> list[OpenJobs]: ...
+    async def rehearse_part(
+        self, snapshot: Snapshot, version: Version, liveness: Liveness, name: str, part: Part
+    ) -> Rehearsal: ...
+    async def restore_skipped(self, collection: str, key: str, by: str) -> Resolved: ...
     async def parked(self, collection: str, key: str) -> tuple[Parked, str] | None: ...
     async def orphaned(self, collection: str) -> list[Stored]: ...
     async def delete_orphaned(self, collection: str, formats: tuple[str, ...], by: str) -> int: ...

@@ -21,7 +21,7 @@ from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import options_of
 from peerupgrade.core.assessment.member_states import MemberState, state_of
 from peerupgrade.core.data import progress
-from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.data.rehearsal import END, Rehearsal
 from peerupgrade.core.explain.caution import failing_members
 from peerupgrade.core.explain.failed_starts import failed_applications, failed_starts
 from peerupgrade.core.explain.missing_members import last_heard_ms
@@ -442,6 +442,8 @@ def _collection_progress(collection: progress.CollectionProgress) -> conversion.
         converter=collection.view.converter or None,
         parked=len(collection.view.parked),
         skipped=collection.view.skipped,
+        lost=dict(collection.lost.fields),
+        uncounted=collection.lost.uncounted,
     )
 
 
@@ -461,6 +463,16 @@ def rehearsal_response(found: Sequence[Rehearsal]) -> conversion.Rehearsal:
     return conversion.Rehearsal(
         ok=not any(rehearsal.failed for rehearsal in found),
         collections=tuple(map(_collection_rehearsal, found)),
+    )
+
+
+def rehearsal_part_response(rehearsal: Rehearsal) -> conversion.RehearsalPart:
+    """Build the response of `/v1/data/rehearse`, the result of one part of a trial conversion."""
+    is_last = rehearsal.cursor == END
+    return conversion.RehearsalPart(
+        result=_collection_rehearsal(rehearsal),
+        cursor="" if is_last else rehearsal.cursor,
+        is_last=is_last,
     )
 
 
@@ -665,6 +677,7 @@ def _back_conversion(planned: PlannedBackConversion) -> conversion.BackConversio
         records=planned.documents,
         lost=sorted(tried.unkept),
         no_sample=planned.no_sample,
+        left_out=planned.documents if planned.target and not planned.rehearsal else tried.left_out,
     )
 
 

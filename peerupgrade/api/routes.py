@@ -31,7 +31,7 @@ from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
-from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
 from peerupgrade.core.liveness.verdicts import Verdict
 from peerupgrade.core.messages.replies import Done, Reply, Resolved
@@ -43,6 +43,7 @@ from peerupgrade.core.messages.requests import (
     SlotOutcome,
     TakeSlot,
 )
+from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import rollout_of
 from peerupgrade.core.model.migration_notes import Migration
@@ -389,16 +390,47 @@ class Handlers:
 
     @_answers(Contract.resolve_parked)
     async def _resolve_parked(self, request: requests.ResolveParked) -> conversion.ResolvedRecords:
+        name = f"{request.collection}/{request.key}" if request.key else request.collection
+        if request.skipped:
+            return await self._restore_skipped(request, name)
+        keys: tuple[str, ...] = ()
+        if request.action == "delete" and (snapshot := (await self._view.report()).snapshot):
+            view = snapshot.whole_collections.get(request.collection, CollectionView())
+            keys = tuple(key for key in sorted(view.parked) if request.key in ("", key))
         reply = await self._view.submit(
             Resolve(request.collection, request.key, request.action, request.by)
         )
         assert isinstance(reply, Resolved)
         if not reply.count:
-            name = f"{request.collection}/{request.key}" if request.key else request.collection
+            hint = "peerupgrade why lists parked records"
+            if request.action == "retry":
+                hint += "; to bring back skipped ones, add --skipped"
+            raise HttpError(404, f"no parked records: {name!r}", hint)
+        return conversion.ResolvedRecords(count=reply.count, keys=keys)
+
+    async def _restore_skipped(
+        self, request: requests.ResolveParked, name: str
+    ) -> conversion.ResolvedRecords:
+        if request.action != "retry":
+            raise HttpError(422, "skipped records can only be retried", "give the action retry")
+        data = self._view.shared_data
+        reply = await data.restore_skipped(request.collection, request.key, request.by)
+        if not (reply.count or reply.replaced or reply.unreadable):
             raise HttpError(
-                404, f"no parked records: {name!r}", "peerupgrade why lists parked records"
+                404, f"no skipped records: {name!r}", "peerupgrade data show counts them"
             )
-        return conversion.ResolvedRecords(count=reply.count)
+        return conversion.ResolvedRecords.of(reply, keys=())
+
+    @_answers(Contract.rehearse_part)
+    async def _rehearse_part(self, request: requests.RehearsePart) -> conversion.RehearsalPart:
+        version = (await self._view.read_scheme()).parse(request.version)
+        report, part = await self._view.report(), Part(request.cursor, request.within_s)
+        snapshot, name = _live_snapshot(report), request.collection
+        if name not in snapshot.parts:
+            raise HttpError(404, f"no collection {name!r}", "peerupgrade data show lists them")
+        data = self._view.shared_data
+        tried = await data.rehearse_part(snapshot, version, report.liveness, name, part)
+        return responses.rehearsal_part_response(tried)
 
     @_answers(Contract.skip_migration)
     async def _skip_migration(self, request: requests.SkipMigration) -> status.ClusterRecord:
@@ -599,7 +631,7 @@ class Handlers:
         conversions = []
         if request.convert_back and not plan.obstacles:
             preview = self._view.shared_data.preview_back_conversion
-            conversions = await preview(snapshot, command.version, report.liveness)
+            conversions = await preview(snapshot, command.version, report.liveness, request.sample)
         return responses.downgrade_response(report, command.version, plan, conversions)
 
     async def _unknown_release(self, snapshot: Snapshot, version: Version) -> tuple[str, ...]:
@@ -620,7 +652,7 @@ class Handlers:
         return _changed(await self._view.run_command(command if request.install else only_acting))
 
     async def _downgrade(
-        self, request: requests.PlanDowngrade, by: str, reason: str = ""
+        self, request: requests.Downgrade, by: str, reason: str = ""
     ) -> StartDowngrade:
         version = (await self._view.read_scheme()).parse(request.version)
         strategy = _strategy(request.strategy)

@@ -44,7 +44,7 @@ async def test_the_preview_names_the_losses_and_the_old_release_reads_everything
 
     _, said = await run(walk, "rollback 1.0 --convert-back")
     assert "3 records to convert back to format 1.0" in said
-    assert "a sample of 3 loses or changes: style.colour data" in said
+    assert "a trial of every record loses or changes: style.colour data" in said
     assert "carts 1 record kept unchanged" in said
     assert (await notes.get("k1")).format == "2.0"
 
@@ -63,7 +63,7 @@ async def test_a_parked_record_ends_the_wait_and_can_be_seen_and_repaired(walk):
     await notes.put("odd", {"words": 0})
     code, said = await run(walk, "downgrade start 1.0 --convert-back --wait")
     assert code == ExitCode.NOT_SETTLED
-    assert "1 in a sample of 4 would be parked, such as odd: KeyError" in said
+    assert "1 record would be parked, such as odd: KeyError" in said
     assert "peerupgrade data inspect notes odd" in said
     assert "{'words': 0}" in (await run(walk, "data inspect notes odd"))[1]
     code, said = await run(walk, "data inspect notes k0")

@@ -12,6 +12,7 @@ from peerupgrade.api.server import HttpServer
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.tokens import Scope, Token
 from peerupgrade.base.telemetry.measurements import Measurements
+from peerupgrade.core.data.rehearsal import Rehearsal
 from peerupgrade.core.explain.node_status import NodeStatus
 from peerupgrade.core.explain.raise_timeline import RaiseTimeline
 from peerupgrade.core.gossip.view import GossipView, Sighting
@@ -274,7 +275,7 @@ class FakeNode:
     def shared_data(self):
         return self
 
-    async def preview_back_conversion(self, snapshot, version, liveness):
+    async def preview_back_conversion(self, snapshot, version, liveness, _sample):
         return plan_back_conversions(snapshot, version, liveness)
 
     async def open_jobs(self, _snapshot, _version):
@@ -282,6 +283,10 @@ class FakeNode:
 
     async def endangered_jobs(self, _snapshot):
         return []
+
+    async def rehearse_part(self, _snapshot, version, _liveness, name, _part):
+        self._fail()
+        return Rehearsal(name, version.text, {})
 
     async def parked(self, _collection, _key):
         self._fail()

@@ -43,6 +43,7 @@ COMMANDS = {
     "/v1/data/resume": {"by": "ann"},
     "/v1/data/skip-migration": {"version": "2.0", "name": "fill", "by": "ann"},
     "/v1/data/run-migration": {"version": "2.0", "name": "fill", "by": "ann"},
+    "/v1/data/rehearse": {"version": "2.0", "collection": "notes"},
     "/v1/data/resolve": {"collection": "notes", "action": "skip", "by": "ann"},
     "/v1/data/delete": {"collection": "notes", "formats": ["1.0"], "by": "ann"},
     "/v1/data/partitions": {"partitions": 2, "by": "ann"},

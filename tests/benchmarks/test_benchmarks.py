@@ -151,6 +151,7 @@ MEASURED = {
         pytest.param("migration", ["--scale", "0.002"], marks=pytest.mark.trial),
         pytest.param("partitions", ["--scale", "0.01", "--trials", "1"], marks=pytest.mark.trial),
         pytest.param("plan", ["--scale", "0.1"], marks=pytest.mark.trial),
+        pytest.param("preview", ["--scale", "0.005"], marks=pytest.mark.trial),
         pytest.param("scale", ["--nodes", "10,50", "--scale", "0.1"], marks=pytest.mark.trial),
         pytest.param("simulator", ["--scale", "0.01"], marks=pytest.mark.trial),
         pytest.param(

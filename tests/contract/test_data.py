@@ -13,6 +13,7 @@ from peerupgrade.core.messages.locks import AcquireLock, ReleaseLock
 from peerupgrade.core.messages.replies import (
     Attached,
     Audited,
+    Conflict,
     Done,
     Fenced,
     Fetched,
@@ -46,6 +47,7 @@ from peerupgrade.core.messages.requests import (
     StoredDocument,
     Write,
 )
+from peerupgrade.core.model.collections import Losses
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import BackConversion, Downgrade, Probation
@@ -615,8 +617,9 @@ class Sequence(sequences.Sequence):
         return Audit(self.state.master_token or "m1", epoch, "notes", "2.0", 100)
 
     def resolve(self):
-        verdict = self.draw(st.sampled_from(["retry", "skip", "delete"]))
-        return Resolve("notes", self.draw(st.sampled_from(["", "k"])), verdict, "ann")
+        verdict = self.draw(st.sampled_from(["retry", "skip", "delete", "restore"]))
+        key = self.draw(st.sampled_from(["", "k"]))
+        return Resolve("notes", key, verdict, "ann", formats=("1.0",))
 
     def pause(self):
         return SetHold("ann", "why", kind="pause")
@@ -657,6 +660,73 @@ async def test_records_are_converted_back_until_that_is_over_and_earlier_failure
     assert (view.counts, view.parked, view.former) == ({"1.0": 2}, {}, {"1.0", "2.0"})
     await stage.call(commit(stage, back_conversion=BackConversion(V2, is_over=True)))
     await convert(stage, NothingToConvert, target="1.0")
+
+
+@pytest.mark.asyncio
+async def test_lost_fields_are_counted_with_the_write_and_within_limits(stage):
+    def losses():
+        return stage.state.collections["notes"].losses
+
+    async def convert_one(key, *lost):
+        await stage.call(
+            Convert(origin(stage), "notes", "2.0", results=(done(read[key], key, lost=lost),))
+        )
+        await stage.call(ReadSnapshot())
+
+    await stage.write(*map(put, "abcdef"))
+    await raised(stage)
+    read = dict((await convert(stage, Share)).documents)
+    await stage.write(put("a", format_="2.0"))
+    await convert_one("a", "overtaken")
+    await convert_one("b")
+    for _ in range(2):
+        await convert_one("c", "coupon")
+    assert losses() == Losses(0, 2, {"coupon": 1})
+    await convert_one("d", *(f"votes.{number}" for number in range(99)))
+    await convert_one("e", "coupon", "rare", *map(str, range(300)))
+    fields = losses().fields
+    assert (len(fields), fields["coupon"], fields["rare"]) == (201, 2, 1)
+    assert fields["votes.*"] == fields["(other fields)"] == 1
+    asked = Downgrade(V1, "ann", "", 1, ("1.0", "2.0"), formats_enforced=True, converts_back=True)
+    await told(stage, commit(stage, downgrade=asked), Done)
+    back = {"downgrade": None, "downgrades": 1, "back_conversion": BackConversion(V2)}
+    await told(stage, commit(stage, acting=V1, floor=V1, **back), Done)
+    await stage.call(commit(stage, settled_revision=stage.state.record.raised_revision))
+    await convert_one("f", "next")
+    assert losses() == Losses(1, 1, {"next": 1})
+
+
+@pytest.mark.asyncio
+async def test_a_skipped_record_comes_back_unless_it_is_replaced_or_unreadable(stage):
+    await stage.write(put("k", b"\n\0kept", ttl_ms=HOUR_MS), put("l"), put("m", format_="0.9"))
+    await raised(stage)
+    read = dict((await convert(stage, Share)).documents)
+    await convert(stage, NoShare, *(done(one, key, error="why") for key, one in read.items()))
+    await stage.call(Resolve("notes", "", "skip", "ann"))
+    await stage.write(put("l", format_="2.0"))
+    restore = Resolve("notes", "", "restore", "ann", formats=("1.0", "2.0"))
+    assert await stage.call(replace(restore, key="l")) == Resolved(0, replaced=1)
+    await stage.call(commit(stage, downgrade=Downgrade(V1, "ann", "", 1, ("1.0", "2.0"))))
+    await told(stage, restore, Conflict)
+    await stage.call(commit(stage, downgrade=None))
+    assert await stage.call(restore) == Resolved(1, replaced=1, unreadable=1)
+    assert (await stage.call(Fetch("notes", ("k",)))).documents[0].payload == b"\n\0kept"
+    assert counts(stage) == {"1.0": 1, "2.0": 1}
+    assert set(stage.state.collections["notes"].skipped) == {"l", "m"}
+
+
+@pytest.mark.asyncio
+async def test_a_skipped_record_expires_and_an_expired_successor_makes_room(stage):
+    await stage.write(put("k", ttl_ms=HOUR_MS), put("l"))
+    await raised(stage)
+    read = dict((await convert(stage, Share)).documents)
+    await convert(stage, NoShare, *(done(one, key, error="why") for key, one in read.items()))
+    await stage.call(Resolve("notes", "l", "skip", "ann"))
+    await stage.write(put("l", format_="2.0", ttl_ms=HOUR_MS))
+    await stage.let_records_expire()
+    await stage.call(Resolve("notes", "k", "skip", "ann"))
+    assert await stage.call(Resolve("notes", "", "restore", "ann", formats=("1.0",))) == Resolved(1)
+    assert (counts(stage), stage.state.collections["notes"].skipped) == ({"1.0": 1}, {})
 
 
 @pytest.mark.asyncio

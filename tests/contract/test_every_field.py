@@ -339,6 +339,13 @@ async def orphaned_documents(stage, kind):
     return [replace(request, action="drop", formats=("1.0",))]
 
 
+@example(r.Resolve)
+async def skipped_documents(stage, kind):
+    (request,) = await parked_document(stage, kind)
+    await stage.call(request)
+    return [replace(request, action="restore", formats=("1.0",))]
+
+
 @example(r.Fence)
 async def known_writer(partition, kind):
     await partition.fence(MOVING, "a", incarnation=3, members_revision=8)

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.memory_store.documents import is_expired, purge, read_page, stale_reply
 from peerupgrade.adapters.memory_store.state import Checkpoint, CollectionState, Pass, Transaction
+from peerupgrade.core.data.lost_fields import listed_name
 from peerupgrade.core.messages.replies import (
     Audited,
     Conflict,
@@ -45,7 +46,7 @@ from peerupgrade.core.messages.requests import (
     Resolve,
     StoredDocument,
 )
-from peerupgrade.core.model.collections import Parked
+from peerupgrade.core.model.collections import Losses, Parked
 from peerupgrade.core.model.history import HistoryKind
 
 PARKED_MAX = 1000  # more failures mean that the codec is broken, not the documents
@@ -133,7 +134,22 @@ def _write_converted(
         return False
     collection.store(result.key, replace(document, format=target, payload=result.payload))
     collection.former |= {result.format}
+    if result.lost is not None:
+        assert tx.state.record is not None
+        collection.losses = _with_loss(collection.losses, tx.state.record.downgrades, result.lost)
     return True
+
+
+def _with_loss(losses: Losses, downgrade: int, lost: tuple[str, ...]) -> Losses:
+    """Count one more document that was converted back. Each downgrade starts the count over."""
+    if losses.downgrade != downgrade:
+        losses = Losses(downgrade)
+    fields, counted = dict(losses.fields), set[str]()
+    for field in lost:
+        if (name := listed_name(field, fields)) not in counted:
+            counted.add(name)
+            fields[name] = fields.get(name, 0) + 1
+    return Losses(downgrade, losses.compared + 1, fields)
 
 
 def _is_processed(collection: CollectionState, result: Conversion) -> bool:
@@ -234,6 +250,9 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
     collection = tx.state.collections.get(request.collection, CollectionState())
     if request.action == "drop":
         return Resolved(_drop(tx, collection, request))
+    if request.action == "restore":
+        # The master has checked the formats for a downgrade, or is about to (R8).
+        return Conflict(tx.view) if record.downgrade else _restore(tx, collection, request)
     keys = [key for key in collection.parked if request.key in ("", key)]  # mutant: parked key
     for key in keys:
         if request.action == "retry":
@@ -247,6 +266,26 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
         what = f"{request.collection}/{request.key or f'{count} records'}"
         tx.add_history(f"{HistoryKind.PARKED} {request.action}", request.by, what, record)
     return Resolved(count)
+
+
+def _restore(tx: Transaction, collection: CollectionState, request: Resolve) -> Resolved:
+    """Bring skipped documents back as they were. Those that have expired meanwhile are deleted."""
+    count, replaced, unreadable = request.done, 0, 0
+    for key in [key for key in collection.skipped if request.key in ("", key)]:
+        skipped, present = collection.skipped[key], collection.documents.get(key)
+        if is_expired(tx, skipped):
+            del collection.skipped[key]
+        elif present is not None and not is_expired(tx, present):
+            replaced += 1
+        elif skipped.format not in request.formats:
+            unreadable += 1
+        else:
+            collection.store(key, collection.skipped.pop(key))
+            count += 1
+    if count:
+        what = f"{request.collection}/{request.key or f'{count} records'}"
+        tx.add_history(f"{HistoryKind.PARKED} restore", request.by, what, tx.state.record)
+    return Resolved(count, replaced, unreadable)
 
 
 def _drop(tx: Transaction, collection: CollectionState, request: Resolve) -> int:

@@ -25,7 +25,7 @@ from peerupgrade.core.messages.requests import (
     StoredDocument,
     TakeSlot,
 )
-from peerupgrade.core.model.collections import CollectionView, Parked
+from peerupgrade.core.model.collections import CollectionView, Losses, Parked
 from peerupgrade.core.model.hooks import HookState
 from peerupgrade.core.model.job_locks import JobLock
 from peerupgrade.core.model.member import (
@@ -120,6 +120,7 @@ class CollectionState:
     audit: Pass | None = None
     former: frozenset[str] = frozenset()
     drop_cursor: str = "0"
+    losses: Losses = field(default_factory=Losses)
 
     def copy(self) -> CollectionState:
         """Return a copy of this collection of shared data that changes independently."""
@@ -133,6 +134,7 @@ class CollectionState:
             self.audit,
             self.former,
             self.drop_cursor,
+            self.losses,
         )
 
     def count(self, format_: str, by: int) -> None:
@@ -169,6 +171,8 @@ class CollectionState:
             converted=at.converted if at else 0,
             started_at_ms=at.started_at_ms if at else 0,
             former=self.former,
+            raised_revision=at.raised_revision if at else 0,
+            losses=self.losses,
         )
 
 

@@ -299,7 +299,8 @@ class RedisData:
         channels = self._keys.targets(self._small.url.db)
         args: list[Arg] = [*channels, msgspec.json.encode(ask)]
         for result in request.results:
-            args += (result.key, result.format, result.stamp, result.payload, result.error)
+            lost = b"" if result.lost is None else msgspec.json.encode(result.lost)
+            args += (result.key, result.format, result.stamp, result.payload, result.error, lost)
         script = _CONVERT_PART if self._is_partition else _CONVERT
         answer = await connection.run(script, names, *args)
         match answer:

@@ -106,7 +106,7 @@ from peerupgrade.core.messages.requests import (
     SkipMigration,
     TakeSlot,
 )
-from peerupgrade.core.model.collections import CollectionView, Parked
+from peerupgrade.core.model.collections import CollectionView, Losses, Parked
 from peerupgrade.core.model.job_locks import JobLock, JobPair
 from peerupgrade.core.model.levels import level_with
 from peerupgrade.core.model.member import (
@@ -629,7 +629,16 @@ def _collection(
         former=frozenset(
             name.removeprefix("former ") for name in about if name.startswith("former ")
         ),
+        raised_revision=int(about.get("raised_revision", 0)),
+        losses=_losses(about.get("losses", "{}")),
     )
+
+
+def _losses(text: str) -> Losses:
+    try:
+        return msgspec.json.decode(text, type=Losses)
+    except msgspec.MsgspecError:  # a damaged report must not stop the cluster
+        return Losses()
 
 
 def _tombstone(text: str) -> Tombstone | None:

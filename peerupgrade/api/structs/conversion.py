@@ -18,6 +18,10 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
         converter: The name of the node that converts, or last did; null if none ever did.
         parked: The number of records that could not be converted.
         skipped: The number of records that an operator has chosen to leave unconverted.
+        lost: The fields that the latest downgrade has lost or changed when it converted records
+            back, each with its number of records.
+        uncounted: The number of records that an older peerupgrade has converted back, without
+            counting their fields.
     """
 
     name: str = ""
@@ -30,6 +34,8 @@ class CollectionProgress(Response, frozen=True, kw_only=True):
     converter: str | None = None
     parked: int = 0
     skipped: int = 0
+    lost: dict[str, int] = field(default_factory=dict)
+    uncounted: int = 0
 
 
 class StepProgress(Response, frozen=True, kw_only=True):
@@ -74,7 +80,7 @@ class CollectionRehearsal(Response, frozen=True, kw_only=True):
     Attributes:
         format: The target format.
         to_convert: The number of records in another format.
-        sampled: The number of records that were tried.
+        sampled, left_out: The number of those records that were tried, and that were not.
         converted, failed: The counts within the sample; `failures` lists some of the failed
             records.
         reversible: Whether the records can be converted back to their present formats.
@@ -103,6 +109,22 @@ class CollectionRehearsal(Response, frozen=True, kw_only=True):
     after_bytes: int | None = None
     codec_s: float | None = None
     estimated_s: float | None = None
+    left_out: int | None = None
+
+
+class RehearsalPart(Response, frozen=True, kw_only=True):
+    """The result of a trial conversion of the next records of one collection.
+
+    Attributes:
+        result: The result for these records alone.
+        cursor: The cursor for the next request; empty if the trial cannot be continued.
+        is_last: Whether the end of the collection was reached. If not, and there is no cursor,
+            the time is over, or a member with an older peerupgrade has tried a sample instead.
+    """
+
+    result: CollectionRehearsal = field(default_factory=CollectionRehearsal)
+    cursor: str = ""
+    is_last: bool = False
 
 
 class Rehearsal(Response, frozen=True, kw_only=True):
@@ -121,9 +143,15 @@ class ResolvedRecords(Response, frozen=True, kw_only=True):
 
     Attributes:
         count: The number of records to which the request applied.
+        keys: The keys of the deleted records, as far as they were parked just before the request.
+        replaced, unreadable: The number of records that stay skipped, because their key exists
+            again, or because no member reads their format at the acting version.
     """
 
     count: int | None = None
+    keys: tuple[str, ...] = ()
+    replaced: int = 0
+    unreadable: int = 0
 
 
 class BackConversion(Response, frozen=True, kw_only=True):
@@ -137,6 +165,7 @@ class BackConversion(Response, frozen=True, kw_only=True):
             `failures` lists some.
         lost: The fields that differ in the sample after a conversion back and forward again.
         no_sample: Why no sample could be tried; otherwise empty.
+        left_out: The number of records that were not tried, and so may lose further fields.
     """
 
     name: str = ""
@@ -147,6 +176,7 @@ class BackConversion(Response, frozen=True, kw_only=True):
     failures: tuple[RehearsalFailure, ...] = ()
     lost: tuple[str, ...] = ()
     no_sample: str = ""
+    left_out: int | None = None
 
 
 class ParkedRecord(Response, frozen=True, kw_only=True):
@@ -162,7 +192,7 @@ class ParkedRecord(Response, frozen=True, kw_only=True):
     value: str = ""
 
 
-class OrphanedRecords(ResolvedRecords, frozen=True, kw_only=True):
+class OrphanedRecords(Response, frozen=True, kw_only=True):
     """The records of a collection that no member can read.
 
     Attributes:
@@ -170,4 +200,5 @@ class OrphanedRecords(ResolvedRecords, frozen=True, kw_only=True):
         left: The number of such records that the store still has, by format.
     """
 
+    count: int | None = None
     left: dict[str, int] = field(default_factory=dict)

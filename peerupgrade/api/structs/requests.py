@@ -236,12 +236,15 @@ class ResolveParked(Request, frozen=True, kw_only=True):
         key: The key of one record, or empty for all such records of the collection.
         action: `retry` converts them again, `skip` sets them aside unconverted, `delete` removes
             them.
+        skipped: With `retry`, bring back skipped records instead, unless their key exists again or
+            no member reads their format.
     """
 
     collection: Line
     key: Text = ""
     action: Literal["retry", "skip", "delete"]
     by: Line
+    skipped: bool = False
 
 
 class RunMigration(Request, frozen=True, kw_only=True):
@@ -285,6 +288,7 @@ class ChangePartitions(Request, frozen=True, kw_only=True):
 # --- rollouts and downgrades ----------------------------------------------------------------------
 
 SAMPLE, SAMPLE_MAX = 1000, 100_000
+_CURSOR = r"^(@\d+\.\d+\.\d+:)?[\w,-]*$"  # see `core/data/partition_requests.py`
 _SampleSize = Annotated[
     int, Meta(ge=1, le=SAMPLE_MAX, description="Records to convert of each collection.")
 ]
@@ -299,6 +303,21 @@ class Rehearse(Request, frozen=True, kw_only=True):
 
     version: VersionText
     sample: _SampleSize = SAMPLE
+
+
+class RehearsePart(Request, frozen=True, kw_only=True):
+    """A request to convert the next records of a collection as a trial, for a few seconds.
+
+    Attributes:
+        version: The version whose formats are tried. It may be older than the acting version.
+        cursor: The cursor from the previous response; empty to begin.
+        within_s: The seconds after which the trial ends for good, even between two cursors.
+    """
+
+    version: VersionText
+    collection: Line
+    cursor: Annotated[str, Meta(max_length=1000, pattern=_CURSOR)] = ""
+    within_s: Annotated[float, Meta(ge=0)] | None = None
 
 
 class PictureSize(Request, frozen=True, kw_only=True):
@@ -424,8 +443,8 @@ class AbortUpgrade(Request, frozen=True, kw_only=True):
     owner: Text = ""
 
 
-class PlanDowngrade(Request, frozen=True, kw_only=True):
-    """A request to check whether the cluster can return to an older version.
+class Downgrade(Request, frozen=True, kw_only=True):
+    """The parameters of a return to an older version.
 
     Attributes:
         version: The acting version to return to.
@@ -446,7 +465,18 @@ class PlanDowngrade(Request, frozen=True, kw_only=True):
     convert_back: bool = False
 
 
-class StartDowngrade(PlanDowngrade, frozen=True, kw_only=True):
+class PlanDowngrade(Downgrade, frozen=True, kw_only=True):
+    """A request to check whether the cluster can return to an older version.
+
+    Attributes:
+        sample: With `convert_back`, how many records of each collection to convert as a trial. To
+            try all, give 0, and use `/v1/data/rehearse`.
+    """
+
+    sample: Annotated[int, Meta(ge=0, le=SAMPLE_MAX)] = SAMPLE
+
+
+class StartDowngrade(Downgrade, frozen=True, kw_only=True):
     """A request to lower the acting version to `version`, and perhaps to install that release."""
 
     by: Line

@@ -15,7 +15,7 @@ from peerupgrade.api.structs.requests import HISTORY_PAGE_MAX
 from peerupgrade.api.structs.status import Cluster, ClusterRecord
 from peerupgrade.api.structs.upgrade import DowngradePlan
 from peerupgrade.base.wording.sentences import counted
-from peerupgrade.cli.change import open_jobs
+from peerupgrade.cli.change import open_jobs, previews
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import By, Reason, author, flag
 from peerupgrade.cli.options.target import DEFAULT, Target, choose, connect, next_poll
@@ -38,12 +38,17 @@ _HISTORY_PAGES = (100, HISTORY_PAGE_MAX)
 
 @command("downgrade plan", responds="plan_downgrade")
 async def plan(
-    version: _Version, /, *, convert_back: ConvertBack = False, target: Target = DEFAULT
+    version: _Version,
+    /,
+    *,
+    convert_back: ConvertBack = False,
+    sample: previews.Sample = None,
+    target: Target = DEFAULT,
 ) -> int:
     """Check whether the acting version can be lowered; changes nothing.
 
-    With --convert-back, it counts the records to convert, and names the fields that a sample of
-    them would lose.
+    With --convert-back, it tries every record without writing it, names the fields that would be
+    lost, and counts the records that would be parked.
 
     Exit code: 0 if it can, 5 if something forbids it.
 
@@ -51,7 +56,10 @@ async def plan(
         peerupgrade downgrade plan 1.0
     """
     client = connect(target)
-    response = await client.plan_downgrade(version=version, convert_back=convert_back)
+    response = await previews.plan_downgrade(
+        client, sample, version=version, convert_back=convert_back
+    )
+    response = await previews.try_back_conversions(client, response)
     if not target.printed_json(client):
         _print(response)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
@@ -107,7 +115,8 @@ async def start(
 
     With --convert-back, the running nodes then convert the records to the older formats. The older
     release serves only afterwards, so add --wait before you deploy it. Until then, `peerupgrade
-    release` aborts the downgrade.
+    release` aborts the downgrade. The command first tries records for up to ten seconds, and
+    names the fields that were really lost once it has waited.
 
     The command warns of the open jobs of newer versions that a `Backlog` has recorded. With
     --wait-for-jobs, it ends only once they are done, so keep the newer workers running.
@@ -134,7 +143,10 @@ async def start(
         return await _repeat(client, cluster, target, wait=wait, for_jobs=wait_for_jobs)
     else:
         if convert_back and not target.as_json:
-            _print_conversions(await client.plan_downgrade(version=version, convert_back=True))
+            untried = await previews.plan_downgrade(client, version=version, convert_back=True)
+            _print_conversions(
+                await previews.try_back_conversions(client, untried, previews.BRIEF_S)
+            )
         requested = await client.start_downgrade(
             version=version, by=author(by), reason=reason, convert_back=convert_back
         )
@@ -205,6 +217,7 @@ async def _repeat(
     told = await open_jobs.warn(client, cluster.acting or "")
     target.print_outcome(client, message)
     if wait:
+        await previews.print_losses(client)
         await print_problems(client, told)
     return ExitCode.OK
 
@@ -227,7 +240,16 @@ async def _finish(
 
 
 async def conversion_failure(client: Client, version: str) -> str:
-    """Wait while records are converted back, and return why that has not succeeded, or ""."""
+    """Wait while records are converted back, and return why that has not succeeded, or "".
+
+    Either way, this prints the fields that were lost.
+    """
+    failure = await _wait_for_conversion(client, version)
+    await previews.print_losses(client)
+    return failure
+
+
+async def _wait_for_conversion(client: Client, version: str) -> str:
     cluster = await client.cluster()
     shown_s = time.monotonic()
     while cluster.converting_back_from or cluster.live is False or cluster.verified is False:
@@ -261,16 +283,8 @@ def conversion_lines(plan: DowngradePlan) -> Iterator[tuple[str, str]]:
             )
             continue
         yield name, f"{records} to convert back to format {plain(one.format)}"
-        sample = f"a sample of {one.sampled}"
-        if not one.sampled:
-            yield "", f"it is not known what they lose: {plain(one.no_sample)}"
-        elif one.lost:
-            yield "", f"{sample} loses or changes: {', '.join(map(plain, one.lost))}"
-        elif not one.failed:
-            yield "", f"{sample} loses nothing"
-        for failure in one.failures[:1]:
-            example = f"{plain(failure.key)}: {plain(failure.error)}"
-            yield "", f"{one.failed} in {sample} would be parked, such as {example}"
+        for line in previews.trial_lines(one, plain(plan.version)):
+            yield "", line
 
 
 async def print_refusal(client: Client) -> None:

@@ -13,7 +13,7 @@ from peerupgrade.api.client import Client
 from peerupgrade.api.rollout_goal import Goal, goal_of
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import DowngradePlan, Upgrade
-from peerupgrade.cli.change import downgrade, rollback_containers
+from peerupgrade.cli.change import downgrade, previews, rollback_containers
 from peerupgrade.cli.change.upgrade import DEFAULT_CONTROL, Control, NodeScope
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import author, flag, option
@@ -78,7 +78,8 @@ async def rollback(
 
     Records in a newer format forbid the rollback, unless you add --convert-back. The nodes then
     convert them back before the first one is taken down. Until they have, `peerupgrade upgrade
-    abort` returns to the newer version.
+    abort` returns to the newer version. The command first tries records for up to ten seconds, and
+    with --wait it finally names the fields that were really lost.
 
     If you name the version, and all members with a newer one are ephemeral, the command installs
     nothing. It lowers the acting version and holds it, so that your platform can deploy the older
@@ -109,7 +110,7 @@ async def rollback(
     now = scope.now and before.rollback_to is not None  # an older node would refuse the field
     asked: dict[str, Any] = {"version": version, "skip": skip, "strategy": strategy, "now": now}
     asked["convert_back"] = scope.convert_back
-    plan = await client.plan_downgrade(**asked, install=True)
+    plan = await previews.plan_downgrade(client, **asked, install=True)
     if is_named and await rollback_containers.is_repeated(client, plan):
         return await rollback_containers.follow(node, control, version)
     if is_named and plan.lowers and rollback_containers.has_newer_containers(plan):
@@ -123,11 +124,12 @@ async def rollback(
     if plan.repeats is not None and control.waits:
         goal = Goal(plan.repeats.id, plan.repeats.rollback, for_any_cause=True)
         message = f"the rollback to {version} has begun already"
-        return await _finish(control, client, version, message, goal)
+        return await _finish(control, client, version, message, goal, scope)
     if plan.obstacles:
         code = await control.attach(client, plan.obstacles[0].rule, version, skip)
         if code is not None:
             return code
+    plan = await _with_trial(client, plan, control)
     _print_preview(plan, _steps(plan), await assess_beside(client, before), scope, control)
     if (code := _declined(plan, scope, control)) is not None:
         return code
@@ -152,7 +154,7 @@ async def rollback(
     # A rollback keeps the id of its rollout, whereas a downgrade gets a new one.
     earlier = [rollout.id for rollout in (running, before.last_rollout) if rollout is not None]
     goal = Goal(requested.rollout_id, requested.rollout_id in earlier, for_any_cause=True)
-    return await _finish(control, client, version, message, goal)
+    return await _finish(control, client, version, message, goal, scope)
 
 
 async def _roll_back_containers(
@@ -160,12 +162,20 @@ async def _roll_back_containers(
 ) -> int:
     """Show what lowering only the acting version would do, and do it."""
     client, convert_back = node.client, scope.convert_back
-    plan = await client.plan_downgrade(version=version, convert_back=convert_back)
+    plan = await previews.plan_downgrade(client, version=version, convert_back=convert_back)
+    plan = await _with_trial(client, plan, control)
     steps = rollback_containers.preview_lines(plan)
     _print_preview(plan, steps, await assess_beside(client, before), scope, control)
     if (code := _declined(plan, scope, control)) is not None:
         return code
     return await rollback_containers.lower(node, control, version, convert_back=convert_back)
+
+
+async def _with_trial(client: Client, plan: DowngradePlan, control: Control) -> DowngradePlan:
+    """Try the records for a few seconds, unless --json leaves no place to show the result."""
+    if control.as_json:
+        return plan
+    return await previews.try_back_conversions(client, plan, previews.BRIEF_S)
 
 
 def _declined(plan: DowngradePlan, scope: RollbackScope, control: Control) -> int | None:
@@ -218,15 +228,21 @@ async def _is_lowered(node: ChosenNode, plan: DowngradePlan, downgrades: int) ->
         return is_lowered
 
 
-async def _finish(control: Control, client: Client, version: str, message: str, goal: Goal) -> int:
+async def _finish(
+    control: Control, client: Client, version: str, message: str, goal: Goal, scope: RollbackScope
+) -> int:
     """Print the result or follow the rollout, unless the cluster has no members to wait for."""
     is_empty = not (await client.members()).members
     is_done = is_empty and (await client.cluster()).acting == version
     upgrade = await client.upgrade()  # last, because --json prints the latest response
     if not is_done or is_outdated(seen_in(upgrade)):
-        return await control.finish(client, upgrade, message, goal)
-    control.print_outcome(client, f"the cluster acts at {version}; start its nodes now")
-    return ExitCode.OK
+        code = await control.finish(client, upgrade, message, goal)
+    else:
+        control.print_outcome(client, f"the cluster acts at {version}; start its nodes now")
+        code = ExitCode.OK
+    if scope.convert_back and (control.waits or is_done):
+        await previews.print_losses(client)
+    return code
 
 
 async def _default_of_older_node(client: Client, upgrade: Upgrade, version: str) -> str:

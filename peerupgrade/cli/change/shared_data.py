@@ -12,12 +12,14 @@ from peerupgrade.base.wording.sentences import counted
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.target import DEFAULT, Target, connect, next_poll
+from peerupgrade.cli.options.versions import is_newer
 from peerupgrade.cli.terminal.assessment import print_problems
 from peerupgrade.cli.terminal.descriptions import progress_text, repartition_text
-from peerupgrade.cli.terminal.show import is_confirmed, print_message, print_pairs
+from peerupgrade.cli.terminal.show import has_terminal, is_confirmed, print_message, print_pairs
 from peerupgrade.cli.terminal.values import plain
+from peerupgrade.core.data.lost_fields import loss_text
 from peerupgrade.core.model.partitions import PARTITIONS_MAX
-from peerupgrade.errors import NotFoundError, RefusedError
+from peerupgrade.errors import NotFoundError, RefusedError, UnavailableError
 
 _Collection = Annotated[str, Parameter(help="Name of the collection.")]
 _Key = Annotated[str, option("Key of one record.", "all parked records")]
@@ -46,6 +48,9 @@ async def show(*, target: Target = DEFAULT) -> None:
         )
     else:
         print("no shared data")
+    for collection in cluster.collections or ():
+        if lost := loss_text(collection.lost, collection.uncounted):
+            print(plain(f"the last conversion back of {collection.name}: {lost}"))
     if cluster.repartition is not None:
         print(repartition_text(cluster.repartition))
 
@@ -80,17 +85,62 @@ async def resume(*, by: By = None, target: Target = DEFAULT) -> None:
 
 @command("data retry", responds="resolve_parked")
 async def retry(
-    collection: _Collection, key: _Key = "", *, by: By = None, target: Target = DEFAULT
+    collection: _Collection,
+    key: _Key = "",
+    *,
+    skipped: Annotated[bool, flag("Bring back skipped records instead.")] = False,
+    by: By = None,
+    target: Target = DEFAULT,
 ) -> None:
     """Convert parked records again, for example after the codec was fixed.
 
     A record of shared data is parked if its conversion to a new format has failed. The codec is the
     function of your program that converts it.
 
+    With --skipped, it undoes `data skip`. A record stays skipped if its key exists again, or if no
+    member reads its format. The command is refused if that leaves nothing to bring back.
+
     Examples:
         peerupgrade data retry notes
+        peerupgrade data retry notes --skipped
     """
-    await _resolve(connect(target), collection, key, "retry", author(by), target)
+    if skipped:
+        await _restore(connect(target), collection, key, author(by), target)
+    else:
+        await _resolve(connect(target), collection, key, "retry", author(by), target)
+
+
+async def _restore(client: Client, collection: str, key: str, by: str, target: Target) -> None:
+    done = await client.resolve_parked(
+        collection=collection, key=key, action="retry", skipped=True, by=by
+    )
+    reasons, hint = [], ""
+    if done.replaced:
+        reasons.append(f"{counted(done.replaced, 'record')} whose key exists again")
+        hint = "to get a skipped record back, first delete its successor in your program"
+    if done.unreadable:
+        records = counted(done.unreadable, "record")
+        reasons.append(f"{records} in a format that no member reads at the acting version")
+        hint = "repeat the command once the cluster acts at a release that has this format"
+    left = f"still skipped: {' and '.join(reasons)}"
+    if not done.count:
+        raise RefusedError(f"nothing was brought back; {left}", hint=hint)
+    target.print_outcome(client, f"brought back {counted(done.count, 'skipped record')}")
+    if reasons:
+        print_message(f"{left}; {hint}")
+    await _warn_of_newer_formats(client, collection)
+
+
+async def _warn_of_newer_formats(client: Client, collection: str) -> None:
+    """Warn if records have returned after a rollback, so that the older release does not wait."""
+    cluster = await client.cluster()
+    stored = [one.records_by_format for one in cluster.collections or () if one.name == collection]
+    for format_ in stored[0] if stored and not cluster.converting_back_from else ():
+        if cluster.acting and await is_newer(client, format_, cluster.acting):
+            print_message(
+                f"warning: {cluster.acting} cannot read format {format_} until those records are"
+                " converted back, so keep a node of the newer release running; see peerupgrade why"
+            )
 
 
 @command("data skip", responds="resolve_parked")
@@ -100,7 +150,7 @@ async def skip(
     """Set parked records aside, unconverted; programs no longer see them.
 
     A record of shared data is parked if its conversion to a new format has failed. Skipped records
-    are kept in the store, in the hash `skipped:COLLECTION` of the cluster.
+    are kept in the store, and `peerupgrade data retry --skipped` brings them back.
 
     Examples:
         peerupgrade data skip notes monday
@@ -139,20 +189,52 @@ async def delete(
 ) -> None:
     """Delete parked records, or a collection that was removed from the code, permanently.
 
-    A record of shared data is parked if its conversion to a new format has failed. If none is, the
-    command counts the records of the collection that no member can read, and asks before it deletes
-    them. A program that is only stopped looks like one that was removed.
+    A record of shared data is parked if its conversion to a new format has failed. Your program may
+    still read it, so the command asks on a terminal, and names the keys that it has deleted.
+
+    If no record is parked, the command counts the records of the collection that no member can
+    read, and always asks before it deletes them. A program that is only stopped looks like one that
+    was removed.
 
     Examples:
         peerupgrade data delete notes monday
         peerupgrade data delete drafts --yes
     """
     client = connect(target)
+    may_ask = has_terminal() and not (yes or target.as_json)
+    if may_ask and not await _confirm_parked(client, collection, key):
+        print_message("nothing was changed")
+        return
     try:
         await _resolve(client, collection, key, "delete", author(by), target)
     except NotFoundError:
         if key or not await _delete_orphaned(client, collection, author(by), target, yes=yes):
             raise
+
+
+async def _confirm_parked(client: Client, collection: str, key: str) -> bool:
+    """Ask whether parked records may be deleted; True without a question if there are none."""
+    confirmed = 0
+    # The conversion may park further records while the operator thinks.
+    while (parked := await _count_parked(client, collection)) > confirmed:
+        what = f"the parked record {key!r}" if key else counted(parked, "parked record")
+        print_message(
+            "your program may still read a parked record; peerupgrade data skip sets it aside"
+            " instead, which can be undone"
+        )
+        if not is_confirmed(f"Delete {what} of {collection!r} permanently?"):
+            return False
+        if key:
+            break
+        confirmed = parked
+    return True
+
+
+async def _count_parked(client: Client, collection: str) -> int:
+    cluster = await client.cluster()
+    if cluster.live is False:  # the count may be too low, and the store back in a moment
+        raise UnavailableError("the parked records cannot be counted", hint=cluster.note)
+    return sum(one.parked for one in cluster.collections or () if one.name == collection)
 
 
 async def _delete_orphaned(
@@ -288,3 +370,5 @@ async def _resolve(
     # mutant: given key
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
     target.print_outcome(client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")
+    if resolved.keys:
+        print_message(f"deleted from {collection!r}: {', '.join(map(repr, resolved.keys))}")

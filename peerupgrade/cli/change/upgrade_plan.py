@@ -16,6 +16,7 @@ from peerupgrade.api.structs.requests import SAMPLE, SAMPLE_MAX
 from peerupgrade.api.structs.strategy import strategy_of
 from peerupgrade.api.structs.upgrade import PlannedConversion, PlannedNode, UpgradePlan
 from peerupgrade.base.wording.sentences import counted
+from peerupgrade.cli.change import previews
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.upgrade import ALL_NODES, RolloutScope
 from peerupgrade.cli.declare import command
@@ -245,10 +246,10 @@ async def rehearse(
     version: Annotated[str, Parameter(help="Version whose formats are tried.")],
     /,
     *,
-    sample: _Sample = SAMPLE,
+    sample: previews.Sample = None,
     target: Target = DEFAULT,
 ) -> int:
-    """Convert a sample of the live records and back, without writing anything.
+    """Convert every live record and back, without writing anything.
 
     The work is done by a node that has the version installed, and is embedded in a program with the
     codecs (the functions that convert records). Name that node if it runs on this machine.
@@ -262,10 +263,12 @@ async def rehearse(
     asked = choose(target)
     client = asked.client
     if asked.visitor is None:
-        response = await client.rehearse_upgrade(version=version, sample=sample)
+        response = await client.rehearse_upgrade(version=version, sample=sample or SAMPLE)
     else:
-        response = await asked.visitor.rehearse(version, sample)
+        response = await asked.visitor.rehearse(version, sample or SAMPLE)
         client.received = old_names.encode(response)
+    if sample is None:
+        response = await previews.rehearse_all(client, version, response)
     if not target.printed_json(client):
         _print_rehearsals(response.collections)
     return ExitCode.OK if response.ok else ExitCode.NOT_SETTLED
@@ -293,6 +296,8 @@ def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
         ),
     )
     for collection in collections:
+        if extent := list(_extent_lines(collection)):
+            print_item(plain(collection.name), extent)
         if collection.unkept:
             fields = ", ".join(map(plain, collection.unkept))
             lost = f"lost when a node with the older format writes the record: {fields}"
@@ -304,6 +309,19 @@ def _print_rehearsals(collections: Sequence[CollectionRehearsal]) -> None:
         for failure in collection.failures:
             record = f"{plain(collection.name)}/{plain(failure.key)}"
             print_item(f"{record}, in format {plain(failure.format)}", (plain(failure.error),))
+
+
+def _extent_lines(rehearsal: CollectionRehearsal) -> Iterator[str]:
+    """Yield how many records would be parked, and how many were not tried."""
+    left_out = previews.left_out_of(rehearsal)
+    # The other failures are records that differ after a downgrade, which a conversion accepts.
+    if rehearsal.converted is not None and (
+        parked := (rehearsal.sampled or 0) - rehearsal.converted
+    ):
+        yield f"{'at least ' if left_out else ''}{counted(parked, 'record')} would be parked"
+    if left_out:
+        records = counted(left_out, "record")
+        yield f"the sample has left out {records}, which may fail or lose fields"
 
 
 def _sizes(rehearsal: CollectionRehearsal) -> str:

@@ -38,6 +38,11 @@ def print_message(text: str) -> None:
     print(f"peerupgrade: {pasteable(plain(text))}", file=sys.stderr)
 
 
+def has_terminal() -> bool:
+    """True if an operator could answer a question."""
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
 def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
     """Ask a question on the terminal, and return whether the answer is yes.
 
@@ -46,7 +51,7 @@ def is_confirmed(question: str, *, may_ask: bool = True) -> bool:
     # Imported here, because it loads asyncio, which several commands do not need.
     from peerupgrade.cli.terminal.interruption import immediate_interruption
 
-    if not (may_ask and sys.stdin is not None and sys.stdin.isatty()):
+    if not (may_ask and has_terminal()):
         raise ConfigError("nobody can be asked for a confirmation", hint="add --yes")
     with immediate_interruption():
         print(f"{plain(question)} [y/N] ", end="", file=sys.stderr, flush=True)

@@ -620,9 +620,16 @@ def _resolve(request: Resolve) -> Dialogue[Reply]:
     layout = record.data_layout
     asked = [layout.place_of(request.key)] if request.key else layout.places
     replies = yield [Question(place, replace(request, done=0)) for place in asked]
-    count = request.done
+    count, replaced, unreadable = request.done, 0, 0
     for reply in replies:
         if not isinstance(reply, Resolved):
             return reply
         count += reply.count
-    return (yield from _ask(None, replace(request, done=count)))  # for the history
+        replaced += reply.replaced
+        unreadable += reply.unreadable
+    if request.action == "restore":
+        # The store may have skipped documents from before the partitions. Nobody would find them
+        # if they were restored there.
+        request = replace(request, formats=())
+    reply = yield from _ask(None, replace(request, done=count))  # for the history
+    return Resolved(reply.count, replaced, unreadable) if isinstance(reply, Resolved) else reply

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from peerupgrade.core.data.lost_fields import LostFields, lost_fields
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.hooks import HookPhase, HookState, Job, command_hook_name
 from peerupgrade.core.model.member import Member
@@ -30,6 +31,7 @@ class CollectionProgress(Struct, frozen=True):
     left: int
     remaining_s: float | None
     parts: tuple[str, ...]
+    lost: LostFields = LostFields({}, 0)
 
     @property
     def share(self) -> float:
@@ -88,7 +90,8 @@ def _progress(
     took_s = (now_ms - view.started_at_ms) / 1000
     known_rate = view.converted > 0 and view.started_at_ms > 0 and took_s > 0
     remaining_s = left * took_s / view.converted if known_rate else None
-    return CollectionProgress(name, target, view, total, left, remaining_s, part_names)
+    lost = lost_fields(snapshot, name)
+    return CollectionProgress(name, target, view, total, left, remaining_s, part_names, lost)
 
 
 # --- hooks of the application -------------------------------------------------------------

@@ -17,10 +17,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.data.progress import format_version, target_format
+from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.member import Member, MembershipState
 from peerupgrade.core.model.record import ClusterRecord
-from peerupgrade.core.model.snapshot import REFUSAL_MS, Snapshot, is_formed, once_for_each
+from peerupgrade.core.model.snapshot import (
+    REFUSAL_MS,
+    FormedSnapshot,
+    Snapshot,
+    is_formed,
+    once_for_each,
+)
 from peerupgrade.core.model.stored import FormatsByCollection, Stored
 from peerupgrade.core.model.versions import Version
 
@@ -131,3 +138,37 @@ def orphaned_documents(snapshot: Snapshot, collection: str) -> list[Stored]:
     declared = declared_formats(snapshot.members.values(), collection)
     own = (stored for stored in stored_documents(snapshot) if stored.collection == collection)
     return [stored for stored in own if stored.version not in declared]
+
+
+def best_readers(snapshot: Snapshot, collection: str, version: Version) -> list[Member]:
+    """Return the members that write a collection for `version`, and lack the fewest of its formats.
+
+    These are the ones to try its conversion to that version.
+    """
+    stored = [one for one in stored_documents(snapshot) if one.collection == collection]
+    lacking = {
+        member.id: sum(not one.is_read_with(member.collections) for one in stored)
+        for member in snapshot.members.values()
+        if member.installed >= version
+        and target_format(member.collections.get(collection, ()), version)
+    }
+    fewest = min(lacking.values(), default=0)
+    return [snapshot.members[name] for name in sorted(lacking) if lacking[name] == fewest]
+
+
+def restorable_formats(snapshot: FormedSnapshot, collection: str) -> tuple[str, ...]:
+    """Return the formats in which skipped documents may come back: those that a member reads.
+
+    A format above the acting version also needs a conversion back, which takes care of such a
+    document. Without one, the older release would be admitted to data that it cannot read.
+    """
+    record = snapshot.record
+    readable = {
+        format_
+        for format_ in declared_formats(snapshot.members.values(), collection)
+        if format_ <= record.acting or record.back_conversion is not None
+    }
+    # The store compares texts, and an earlier release may have spelled a version differently.
+    former = snapshot.whole_collections.get(collection, CollectionView()).former
+    spellings = {text for text in former if format_version(record.scheme, text) in readable}
+    return tuple(sorted(spellings | {format_.text for format_ in readable}))

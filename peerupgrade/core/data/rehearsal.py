@@ -1,4 +1,4 @@
-"""Result of a rehearsal: a sample of live documents, converted without being written."""
+"""Result of a rehearsal: live documents, converted without being written."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from msgspec import Struct
 
 FAILURES_MAX = 20  # listed ones; all are counted
+END = "0"  # the cursor of a scan that is complete
 _TRIPS = 2  # a conversion reads and writes each document
 
 
@@ -16,6 +17,18 @@ class Failure(Struct, frozen=True):
     key: str
     format: str
     error: str
+
+
+class Part(Struct, frozen=True):
+    """The part of a collection that one step of a complete rehearsal tries.
+
+    Attributes:
+        cursor: The cursor of the previous part; "" for the first.
+        within_s: The time that is left for this and all later parts; None without a limit.
+    """
+
+    cursor: str = ""
+    within_s: float | None = None
 
 
 @dataclass(slots=True)
@@ -38,6 +51,8 @@ class Rehearsal:
         codec_s: The time spent on converting them, in one direction.
         store_s: The time spent on reading the sample.
         scanned: The number of documents that were read for the sample.
+        cursor: Where another rehearsal can continue this one; `END` after the last document, and ""
+            if it cannot be continued.
     """
 
     collection: str
@@ -55,11 +70,19 @@ class Rehearsal:
     store_s: float = 0.0
     scanned: int = 0
     dropped: set[str] = field(default_factory=set)
+    cursor: str = ""
 
     @property
     def to_convert(self) -> int:
         """The number of documents that are not in the target format yet."""
         return sum(self.records.values()) - self.records.get(self.target, 0)
+
+    @property
+    def left_out(self) -> int:
+        """The number of documents to convert that were not tried, unless by an earlier part."""
+        if self.cursor == END:
+            return 0
+        return max(1 if self.cursor else 0, self.to_convert - self.sampled)
 
     @property
     def estimated_s(self) -> float | None:

@@ -313,9 +313,16 @@ class Audited(Struct, frozen=True):
 
 
 class Resolved(Struct, frozen=True):
-    """How many parked documents were retried, skipped or deleted at an operator's request."""
+    """How many documents were retried, skipped, deleted or restored at an operator's request.
+
+    Attributes:
+        replaced, unreadable: How many skipped documents were not restored, because their key is in
+            use again, or because of their format.
+    """
 
     count: int
+    replaced: int = 0
+    unreadable: int = 0
 
 
 DataReply: TypeAlias = (

@@ -623,6 +623,7 @@ class Conversion(Struct, frozen=True):
     stamp: int
     payload: bytes = b""
     error: str = ""
+    lost: tuple[str, ...] | None = None  # the fields that it loses; None unless it goes back
 
 
 class Convert(Struct, frozen=True):
@@ -672,6 +673,9 @@ class Resolve(Struct, frozen=True):
 
     The action "drop" instead deletes the documents with one of the `formats` from the next
     `DROP_PAGE` documents, parked or not. Without formats, it only writes `done` to the history.
+
+    The action "restore" brings back skipped documents that have one of the `formats`, unless their
+    key is in use again.
     """
 
     collection: str

@@ -19,6 +19,20 @@ class Parked(Struct, frozen=True):
     at_ms: int
 
 
+class Losses(Struct, frozen=True):
+    """The store's count of what a conversion back has lost; see `core/data/lost_fields.py`.
+
+    Attributes:
+        downgrade: The cluster's number of downgrades at that time, which identifies the conversion.
+        compared: The number of documents that were compared with their originals.
+        fields: For each field that was lost or changed, the number of documents.
+    """
+
+    downgrade: int = 0
+    compared: int = 0
+    fields: Mapping[str, int] = msgspec.field(default_factory=dict)
+
+
 class CollectionView(Struct, frozen=True):
     """The store's counters for one collection of shared data, without the documents themselves.
 
@@ -31,6 +45,9 @@ class CollectionView(Struct, frozen=True):
         started_at_ms: When that conversion began, by the store's clock.
         former: The formats from which documents were ever converted. Release 0.4.0 and older
             have not noted them.
+        raised_revision: The change of the acting version to which `converted` belongs.
+        losses: What the latest conversion back has lost. `merged` leaves this and `raised_revision`
+            out, because each partition may have them from another conversion.
     """
 
     counts: Mapping[str, int] = msgspec.field(default_factory=dict)
@@ -40,6 +57,8 @@ class CollectionView(Struct, frozen=True):
     converted: int = 0
     started_at_ms: int = 0
     former: frozenset[str] = frozenset()
+    raised_revision: int = 0
+    losses: Losses = Losses()
 
 
 def merged(parts: Sequence[CollectionView]) -> CollectionView:

@@ -31,7 +31,7 @@ class HistoryKind(Described):
         "records deleted",
         "An operator has deleted records that no member could read.",
     )
-    PARKED = "parked:", "An operator has retried, skipped or deleted parked records."
+    PARKED = "parked:", "An operator has retried, skipped, deleted or restored parked records."
     MIGRATION_SKIPPED = "migration skipped:", "An operator has let a migration count as finished."
     MIGRATION_ORDERED = "migration ordered:", "An operator lets a migration run late, or again."
     SLOT_TAKEN = "slot taken", "A node may be taken down."

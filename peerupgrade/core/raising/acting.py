@@ -32,6 +32,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from peerupgrade.base.wording.described import Described
+from peerupgrade.core.data.lost_fields import losses_for_history
 from peerupgrade.core.data.migration_tracking import due_notes, with_data_version
 from peerupgrade.core.data.migrations import owed_notes
 from peerupgrade.core.data.progress import with_announced_hooks
@@ -550,9 +551,10 @@ def _continue_raise(
         back_conversion=back_conversion_after_raise(record, target),
         pause=pause_at_raise(snapshot, now_ms),
     )
-    return Decision(
-        DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), _inputs(snapshot)
-    )
+    # This raise may abort a conversion back, whose losses are final all the same.
+    lost = losses_for_history(snapshot) if record.converting_back_from is not None else []
+    inputs = "; ".join((_inputs(snapshot), *lost))
+    return Decision(DecisionKind.RAISED, _with_lowest_supported(raised, snapshot), inputs)
 
 
 def _is_superseded(record: FormedRecord, lowest: Version) -> bool:
@@ -643,7 +645,8 @@ def _end_conversion(
         why = "no record in an older format is left"
         return Decision(DecisionKind.AUDITED, record, why, proves_data=True, needs_partitions=True)
     if record.converting_back_from is not None:
-        return Decision(DecisionKind.CONVERTED_BACK, end_back_conversion(record))
+        lost = "; ".join(losses_for_history(snapshot))
+        return Decision(DecisionKind.CONVERTED_BACK, end_back_conversion(record), lost)
     return Decision(DecisionKind.CONVERTED, with_data_version(record, migrated))
 
 

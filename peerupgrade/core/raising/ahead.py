@@ -34,6 +34,9 @@ def raise_ahead(
     # mutant: R73 hooks, R73 freeze, R73 partitions
     if floor.announced_steps or floor.freezes or not floor.data_layout.is_own_store:
         return None
+    # A raise that aborts a conversion back has its own text for the history: the lost fields.
+    if floor.converting_back_from is not None:
+        return None
     # With a floor revision of 0, all members seem to have acknowledged the floor already. The store
     # later fills in the real revision and time.
     acknowledged = snapshot.updated(record=replace(floor, floor_revision=0, floor_at_ms=now_ms))

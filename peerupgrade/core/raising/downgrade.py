@@ -79,7 +79,7 @@ from peerupgrade.core.raising.back_conversion import (
 from peerupgrade.core.raising.blockers import highest_installed, settle_blockers, verify_blockers
 from peerupgrade.core.raising.obstacles import Obstacle, fix_instead
 from peerupgrade.core.raising.startups import is_paused_for_startup
-from peerupgrade.core.reasons.rollout_reasons import in_progress, remedies_to_end
+from peerupgrade.core.reasons.rollout_reasons import must_wait, wait_for_conversion
 from peerupgrade.core.refusals import unverified_error
 
 AGAIN_AFTERWARDS = wait("repeat this command once that has ended")
@@ -113,8 +113,8 @@ def obstacles(
     # A second downgrade would overwrite the version from which the documents are being converted.
     if record.converting_back_from is not None:  # mutant: R89 twice
         evidence = f"shared data is being converted back to {record.acting}"
-        ways = (wait("wait for its end; peerupgrade data show shows the progress"),)
-        return [Obstacle(Rule.DOWNGRADE_UNDER_WAY, evidence, ways)]
+        evidence, way = wait_for_conversion(snapshot, evidence)
+        return [Obstacle(Rule.DOWNGRADE_UNDER_WAY, evidence, (way,))]
     if target >= record.acting:
         evidence = f"the cluster acts at {record.acting}, which is not newer than {target}"
         return [
@@ -171,9 +171,7 @@ def _activity_obstacles(
     may_abort_upgrade: bool,
 ) -> Iterator[Obstacle]:
     if record.rollout is not None and not _is_requested_by_rollout(record):
-        yield Obstacle(
-            Rule.ROLLOUT_UNDER_WAY, in_progress(record.rollout), remedies_to_end(record.rollout)
-        )
+        yield Obstacle(Rule.ROLLOUT_UNDER_WAY, *must_wait(snapshot, record.rollout))
     is_upgrading = record.upgrade is not None and not _follows_aborted_downgrade(record)
     is_unfinished = is_upgrading or record.is_raising or record.data != record.acting
     if is_unfinished and not may_abort_upgrade:

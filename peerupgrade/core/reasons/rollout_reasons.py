@@ -28,6 +28,7 @@ from peerupgrade.core.model.rollout import (
     TurnStep,
 )
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.step_names import shown_step
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import (
@@ -109,6 +110,27 @@ def remedies_to_end(rollout: Rollout) -> Ways:
     if rollout.phase is RolloutPhase.ROLLING_BACK:
         return wait("wait until every node has the last good release"), ASK_WHY
     return NO_ACTION, _ABORT.to("stop it")
+
+
+def must_wait(snapshot: Snapshot, rollout: Rollout) -> tuple[str, Ways]:
+    """Return the reason and the remedies for refusing a command until a rollout has ended."""
+    evidence, ways, record = in_progress(rollout), remedies_to_end(rollout), snapshot.record
+    if record is None or record.converting_back_from is None or ways[0].act != Act.WAIT:
+        return evidence, ways
+    evidence, first = wait_for_conversion(snapshot, evidence)
+    return evidence, (first, *ways[1:])
+
+
+def wait_for_conversion(snapshot: Snapshot, evidence: str) -> tuple[str, Way]:
+    """Complete the refusal of a command that must wait until the records are converted back.
+
+    Waiting does not suffice if some are parked, or if the conversion is paused.
+    """
+    if parked := sum(len(view.parked) for view in snapshot.collections.values()):
+        return f"{evidence}, but it is stuck on {counted(parked, 'parked record')}", ASK_WHY
+    if snapshot.record is not None and snapshot.record.pause is not None:
+        return f"{evidence}, but the conversion of records is paused", ASK_WHY
+    return evidence, wait("wait for its end; peerupgrade data show shows the progress")
 
 
 def raise_held(record: ClusterRecord) -> Blocker:

@@ -69,7 +69,7 @@ from peerupgrade.core.raising.undisturbed import blamed_members
 from peerupgrade.core.reasons.cluster_reasons import release_remedy
 from peerupgrade.core.reasons.rollout_reasons import (
     abort_or_roll_back,
-    in_progress,
+    must_wait,
     remedies_to_end,
 )
 from peerupgrade.core.refusals import ephemeral_error, version_message
@@ -341,11 +341,11 @@ def _check_idle(snapshot: Snapshot) -> None:
     check_obstacles(requested_obstacles(snapshot.record))
     if has_rollout(snapshot):
         rollout = snapshot.record.rollout
-        ends = remedies_to_end(rollout)
+        evidence, ends = must_wait(snapshot, rollout)
         if rollout.phase is RolloutPhase.ROLLING_BACK:
             ends += (end_rollback_early(snapshot),)
         ways = (way if way.words else way.before(AGAIN_AFTERWARDS) for way in ends)
-        raise Refusal(in_progress(rollout), Rule.ROLLOUT_UNDER_WAY, *ways)
+        raise Refusal(evidence, Rule.ROLLOUT_UNDER_WAY, *ways)
 
 
 def _start_task(snapshot: FormedSnapshot, record: FormedRecord, command: StartTask) -> Rollout:

@@ -189,6 +189,10 @@ class Formats:
         """Decode a stored document and upgrade it to the newest format, or raise `DataError`."""
         return self._decode(document, len(self._formats) - 1)
 
+    def decode_unconverted(self, document: StoredDocument) -> Any:
+        """Decode a stored document in its own format, or raise `DataError`."""
+        return self._decode(document, self._index(document.format))
+
     def convert(self, key: str, document: StoredDocument, target: str) -> Conversion:
         """Convert a document to `target` without writing it. A failure is part of the result."""
         try:

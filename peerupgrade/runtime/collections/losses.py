@@ -11,11 +11,15 @@ A conversion back needs no changed values, because every format has an `upgrade`
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
-from itertools import islice
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import islice, zip_longest
 from typing import Any, TypeAlias
 
-from peerupgrade.core.messages.requests import StoredDocument
+import msgspec
+from msgspec.structs import replace
+
+from peerupgrade.core.messages.requests import Conversion, StoredDocument
 from peerupgrade.runtime.collections import types
 from peerupgrade.runtime.collections.formats import Formats, another
 
@@ -24,15 +28,27 @@ _Path: TypeAlias = tuple[Any, ...]  # the keys and indexes that lead to a field
 # Each try costs a conversion, in a node that serves meanwhile.
 _TRIES_PER_FIELD, _TRIES_PER_DOCUMENT = 100, 50
 _FOUND_MAX = 50  # the keys of a dictionary may be data, such as the names of users
+_SHAPES_MAX, _NAME_CHARS_MAX = 1000, 100
+_WHOLE = "(the value)"
+_MISSING: Any = object()
 
 
 class UpgradeLosses:
-    """Examines the documents of one sample, for an upgrade to the format `target`."""
+    """Examines the documents of one rehearsal, for an upgrade to the format `target`."""
 
     def __init__(self, formats: Formats, target: str) -> None:
         self._formats, self._target = formats, target
         self._tries = Counter[str]()
         self._found: set[str] = set()
+        self._shapes: set[frozenset[Any]] = set()
+
+    def has_new_fields(self, document: StoredDocument) -> bool:
+        """True for the first upgraded document with its set of outermost fields."""
+        if len(self._shapes) >= _SHAPES_MAX:
+            return False
+        value, known = types.decode(document.payload), len(self._shapes)
+        self._shapes.add(frozenset(value if isinstance(value, dict) else ()))
+        return len(self._shapes) > known
 
     def find(self, document: StoredDocument) -> set[str]:
         """Examine a document that can be upgraded; return the names of all fields found so far."""
@@ -65,33 +81,74 @@ class UpgradeLosses:
         return {path: repr(leaf) for _, path, leaf in _leaves(result)} or {(): repr(result)}
 
 
+def convert_and_compare(
+    formats: Formats, documents: Sequence[tuple[str, StoredDocument]], target: str
+) -> tuple[Conversion, ...]:
+    """Convert documents, and name in each result the fields that going back loses."""
+    results = formats.convert_all(documents, target)
+    return tuple(
+        result
+        if result.error or not formats.is_newer(document.format, target)
+        else replace(result, lost=lost_in_back_conversion(formats, document, result, target))
+        for (_, document), result in zip(documents, results, strict=True)
+    )
+
+
 def lost_in_back_conversion(
-    formats: Formats, newer: StoredDocument, older: StoredDocument, found: set[str]
-) -> set[str]:
-    """Add to the names in `found` the fields of `newer` that upgrading `older` cannot restore."""
-    upgraded = formats.convert("", older, newer.format)
-    after = () if upgraded.error else _leaves(types.decode(upgraded.payload))
-    restored = {path: leaf for _, path, leaf in after}
-    lost = {
-        name
-        for name, path, leaf in _leaves(types.decode(newer.payload))
-        # A value such as nan does not equal itself.
-        if path not in restored
-        or not (restored[path] == leaf or repr(restored[path]) == repr(leaf))
-    }
-    return found.union(sorted(lost - found)[: _FOUND_MAX - len(found)])
+    formats: Formats, newer: StoredDocument, result: Conversion, target: str
+) -> tuple[str, ...]:
+    """Name the fields of `newer` that an upgrade cannot restore from its conversion to `target`."""
+    upgraded = formats.convert("", StoredDocument(target, 0, result.payload), newer.format)
+    if upgraded.payload == newer.payload:
+        return ()
+    try:
+        after = _MISSING
+        if not upgraded.error:
+            after = _fields_of(formats, StoredDocument(newer.format, 0, upgraded.payload))
+        names = set(_differences(_fields_of(formats, newer), after, ""))
+    except (RecursionError, msgspec.MsgspecError):  # it cannot be examined, but it differs
+        return (_WHOLE,)
+    # Outer fields come first, because a list of names groups the later ones.
+    return tuple(sorted({name[:_NAME_CHARS_MAX] for name in names}, key=lambda n: ("." in n, n)))
+
+
+def _fields_of(formats: Formats, document: StoredDocument) -> Any:
+    """Decode a document. If the program has serialized it, as JSON for example, undo that too."""
+    value = types.decode(document.payload)
+    if isinstance(value, str | bytes):
+        with suppress(Exception):  # codecs may raise anything, and objects may have no attributes
+            decoded = formats.decode_unconverted(document)
+            return msgspec.to_builtins(decoded, enc_hook=vars, builtin_types=(bytes,))
+    return value
+
+
+def _differences(before: Any, after: Any, name: str) -> Iterator[str]:
+    """Yield the names of the fields of `before` that `after` lacks, or has with another value."""
+    if isinstance(before, dict) and isinstance(after, dict):
+        for key, item in before.items():
+            yield from _differences(item, after.get(key, _MISSING), _field_name(name, key))
+    elif isinstance(before, list | tuple) and isinstance(after, list | tuple):
+        for item, restored in zip_longest(before, after, fillvalue=_MISSING):
+            yield from _differences(item, restored, f"{name}[]")
+    # A value such as nan does not equal itself.
+    elif not (before == after or repr(before) == repr(after)):
+        yield from (leaf for leaf, _, _ in _leaves(before, name))
+
+
+def _field_name(outer: str, key: Any) -> str:
+    return f"{outer}.{key}" if outer else str(key)
 
 
 def _leaves(value: Any, name: str = "", path: _Path = ()) -> Iterator[tuple[str, _Path, Any]]:
     """Yield the name, the path and the value of each field that contains no further fields."""
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from _leaves(item, f"{name}.{key}" if name else str(key), (*path, key))
+            yield from _leaves(item, _field_name(name, key), (*path, key))
     elif isinstance(value, list | tuple):
         for index, item in enumerate(value):
             yield from _leaves(item, f"{name}[]", (*path, index))
     else:
-        yield name or "(the value)", path, value
+        yield name or _WHOLE, path, value
 
 
 def _with_another(value: Any, path: _Path) -> Any:

@@ -1,9 +1,12 @@
-"""Tries out a conversion of shared data on a sample of the live documents, without writing.
+"""Tries out a conversion of shared data on the live documents, without writing.
 
 Theory of operation: a scan returns documents in no particular order, so the first ones are a
 sample. Documents in an older format are converted with the real codecs, and then converted back, as
 a newer release does when it writes for older ones. The store counts how many there are, so the scan
 ends with the last of them.
+
+A rehearsal of all documents consists of parts, each of which continues the scan for a few seconds.
+Only the end of the scan ends it, because documents may be written meanwhile.
 
 For the preview of a downgrade, the documents have a newer format, and take the opposite trip.
 """
@@ -11,6 +14,7 @@ For the preview of a downgrade, the documents have a newer format, and take the 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -18,7 +22,8 @@ from contextlib import suppress
 import msgspec
 
 from peerupgrade.adapters.ports import Store
-from peerupgrade.core.data.rehearsal import FAILURES_MAX, Failure, Rehearsal
+from peerupgrade.core.data.lost_fields import add_names
+from peerupgrade.core.data.rehearsal import END, FAILURES_MAX, Failure, Part, Rehearsal
 from peerupgrade.core.messages.replies import Failed, Scanned
 from peerupgrade.core.messages.requests import Scan, StoredDocument
 from peerupgrade.core.model.collections import CollectionView, merged
@@ -28,7 +33,9 @@ from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.collections.losses import UpgradeLosses, lost_in_back_conversion
 
 _PAGE_DOCUMENTS = 100
-# In this many documents, each field is changed to see whether the older format keeps the change.
+_PART_S = 4.0
+# In this many documents, and in each with another set of fields, each field is changed to see
+# whether the older format keeps the change.
 _UNKEPT_DOCUMENTS = 10
 
 
@@ -50,24 +57,64 @@ async def rehearse(
         UnavailableError: The store does not answer.
         DataError: No format is registered for this version.
     """
-    records = dict(merged(list(parts.values())).counts)
-    rehearsal = Rehearsal(formats.collection, formats.written_at(version), records)
+    rehearsal = _begin(formats, version, parts)
     losses = UpgradeLosses(formats, rehearsal.target)
     cursor, sample = "", min(sample, rehearsal.to_convert)
-    while cursor != "0" and rehearsal.sampled < sample:
-        began_s = time.perf_counter()
-        reply = await store.call(Scan(formats.collection, cursor or "0", _PAGE_DOCUMENTS))
-        if not isinstance(reply, Scanned):
-            reason = reply.reason if isinstance(reply, Failed) else repr(reply)
-            raise UnavailableError(f"{formats.collection!r} cannot be read: {reason}")
-        rehearsal.store_s += time.perf_counter() - began_s
-        rehearsal.scanned += len(reply.documents)
-        for key, document in reply.documents:
-            if document.format != rehearsal.target and rehearsal.sampled < sample:
-                _try_document(rehearsal, formats, losses, key, document)
-                await asyncio.sleep(0)  # the node goes on serving
-        cursor = reply.cursor
+    while cursor != END and rehearsal.sampled < sample:
+        cursor, due = await _read_page(store, rehearsal, cursor)
+        for key, document in due:
+            if rehearsal.sampled == sample:
+                return rehearsal
+            _try_document(rehearsal, formats, losses, key, document)
+            await asyncio.sleep(0)  # the node goes on serving
+    rehearsal.cursor = END if cursor == END else ""
     return rehearsal
+
+
+async def rehearse_part(
+    formats: Formats,
+    store: Store,
+    version: Version,
+    parts: Mapping[str, CollectionView],
+    part: Part,
+) -> Rehearsal:
+    """Like `rehearse`, but try every document from the cursor of `part` on, for a few seconds."""
+    rehearsal = _begin(formats, version, parts)
+    losses, clock = UpgradeLosses(formats, rehearsal.target), asyncio.get_running_loop().time
+    pauses_s = clock() + _PART_S
+    ends_s = math.inf if part.within_s is None else clock() + part.within_s
+    cursor = part.cursor
+    while True:
+        cursor, due = await _read_page(store, rehearsal, cursor)
+        for key, document in due:
+            if rehearsal.sampled and clock() >= ends_s:
+                return rehearsal  # without a cursor, because none leads into the middle of a page
+            _try_document(rehearsal, formats, losses, key, document)
+            await asyncio.sleep(0)  # the node goes on serving
+        if cursor != END and clock() >= ends_s:
+            return rehearsal
+        if cursor == END or clock() >= pauses_s:
+            rehearsal.cursor = cursor
+            return rehearsal
+
+
+def _begin(formats: Formats, version: Version, parts: Mapping[str, CollectionView]) -> Rehearsal:
+    records = dict(merged(list(parts.values())).counts)
+    return Rehearsal(formats.collection, formats.written_at(version), records)
+
+
+async def _read_page(
+    store: Store, rehearsal: Rehearsal, cursor: str
+) -> tuple[str, list[tuple[str, StoredDocument]]]:
+    """Return the cursor after the next page, and that page's documents in other formats."""
+    began_s = time.perf_counter()
+    reply = await store.call(Scan(rehearsal.collection, cursor or "0", _PAGE_DOCUMENTS))
+    if not isinstance(reply, Scanned):
+        reason = reply.reason if isinstance(reply, Failed) else repr(reply)
+        raise UnavailableError(f"{rehearsal.collection!r} cannot be read: {reason}")
+    rehearsal.store_s += time.perf_counter() - began_s
+    rehearsal.scanned += len(reply.documents)
+    return reply.cursor, [one for one in reply.documents if one[1].format != rehearsal.target]
 
 
 def _try_document(
@@ -84,8 +131,8 @@ def _try_document(
     error = converted.error
     if not error and formats.is_newer(document.format, rehearsal.target):
         rehearsal.converted += 1
-        older = StoredDocument(rehearsal.target, 0, converted.payload)
-        rehearsal.unkept = lost_in_back_conversion(formats, document, older, rehearsal.unkept)
+        lost = lost_in_back_conversion(formats, document, converted, rehearsal.target)
+        add_names(rehearsal.unkept, lost)
     elif not error:
         rehearsal.converted += 1
         rehearsal.bytes_before += len(document.payload)
@@ -94,8 +141,8 @@ def _try_document(
         if is_reversible:
             newer = StoredDocument(rehearsal.target, 0, converted.payload)
             error = formats.find_loss(newer, document)
-            if rehearsal.converted <= _UNKEPT_DOCUMENTS:
-                rehearsal.unkept |= formats.find_unkept(newer, document.format)
+            if losses.has_new_fields(newer) or rehearsal.converted <= _UNKEPT_DOCUMENTS:
+                add_names(rehearsal.unkept, formats.find_unkept(newer, document.format))
         else:
             rehearsal.is_reversible = False
         if error or not is_reversible:  # a document that comes back unchanged has lost nothing

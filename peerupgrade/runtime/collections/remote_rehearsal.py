@@ -6,7 +6,8 @@ usually out of reach, if it serves one at all.
 Theory of operation: the command writes an order into a set of notes in the store, and calls the
 roll. On every roll call, members with collections read those notes, so nothing is polled. The
 member that an order names marks it as taken, and later adds the result. The command then deletes
-the note. A member with an older peerupgrade never takes an order, so the next one is asked.
+the note. A member with an older peerupgrade never takes an order, so the next one is asked. One
+of release 0.5.0 ignores the `part` of an order, and tries the sample instead.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.ports import Store
 from peerupgrade.base.wording.foreign_text import error_text, to_json
-from peerupgrade.core.data.rehearsal import Rehearsal
+from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.messages.requests import ReadSnapshot
 from peerupgrade.core.model.collections import CollectionView
@@ -32,7 +33,7 @@ from peerupgrade.core.model.snapshot import Snapshot, members_by_name
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import DataError, PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.collections.formats import Formats
-from peerupgrade.runtime.collections.rehearsal import rehearse
+from peerupgrade.runtime.collections.rehearsal import rehearse, rehearse_part
 
 BOOK = "rehearsals"
 _POLL_S, _TAKEN_WITHIN_S, _DONE_WITHIN_S = 0.1, 5.0, 300.0
@@ -52,6 +53,7 @@ class _Order(Struct, frozen=True):
     is_taken: bool = False
     result: Rehearsal | None = None
     error: str = ""
+    part: Part | None = None
 
 
 async def rehearse_on_members(
@@ -78,14 +80,23 @@ async def rehearse_on_members(
 
 
 async def rehearse_on(
-    members: list[str], store: Store, snapshot: Snapshot, name: str, version: Version, sample: int
+    members: list[str],
+    store: Store,
+    snapshot: Snapshot,
+    name: str,
+    version: Version,
+    sample: int,
+    part: Part | None = None,
 ) -> Rehearsal:
-    """Have one of the `members` rehearse one collection. It fails as `rehearse_on_members` does."""
+    """Have one of the `members` rehearse a sample of one collection, or else a `part` of it.
+
+    It fails as `rehearse_on_members` does.
+    """
     orders = await _read(store)
     abandoned = [key for key, one in orders.items() if snapshot.now_ms - one.at_ms > _ABANDONED_MS]
     await store.write_notes(BOOK, dict.fromkeys(abandoned, ""))
     counts = dict(snapshot.whole_collections[name].counts)
-    order = _Order("", name, str(version), counts, sample, snapshot.now_ms)
+    order = _Order("", name, str(version), counts, sample, snapshot.now_ms, part=part)
     return await _ask_in_turn(store, members[:_ASKED_MAX], order)
 
 
@@ -112,6 +123,7 @@ async def _ask_in_turn(store: Store, members: list[str], order: _Order) -> Rehea
 async def _ask(store: Store, order: _Order) -> Rehearsal | None:
     """Give a member an order, and wait for its result; return None if it does not take it."""
     key, clock = secrets.token_hex(8), asyncio.get_running_loop().time
+    continues = order.part is not None and bool(order.part.cursor)
     try:
         await _write(store, key, order)
         await store.call(ReadSnapshot(calls_roll=True))
@@ -122,6 +134,8 @@ async def _ask(store: Store, order: _Order) -> Rehearsal | None:
             if order.error:
                 raise DataError(f"the rehearsal has failed on {order.member}: {order.error}")
             if order.result is not None:
+                if continues and order.part is None:
+                    return None  # its sample would count the first documents again
                 return order.result
     finally:
         with suppress(PeerUpgradeError):  # a later command deletes it
@@ -147,7 +161,11 @@ async def answer_orders(member: str, store: Store, formats: Mapping[str, Formats
 async def _answer(store: Store, formats: Formats, order: _Order) -> _Order:
     parts = {order.collection: CollectionView(order.counts)}
     try:
-        result = await rehearse(formats, store, formats.parse(order.version), parts, order.sample)
+        version = formats.parse(order.version)
+        if order.part is None:
+            result = await rehearse(formats, store, version, parts, order.sample)
+        else:
+            result = await rehearse_part(formats, store, version, parts, order.part)
     except Exception as error:  # noqa: BLE001 - no rehearsal may stop a node that serves
         return replace(order, error=error_text(error))
     return replace(order, result=result)

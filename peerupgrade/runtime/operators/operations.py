@@ -580,7 +580,15 @@ class Operations:
     @property
     def shared_data(self) -> SharedData:
         """The commands about records that the HTTP interface is built on; use `Client` for them."""
-        return SharedData(self.ports.store, self._snapshot, self.submit, self._without_newer_jobs)
+        formats = self.application.formats
+        return SharedData(
+            self.ports.store,
+            self._snapshot,
+            self.submit,
+            self._without_newer_jobs,
+            self._name,
+            formats,
+        )
 
     # --- rehearsal --------------------------------------------------------------------------------
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 import msgspec
@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from peerupgrade.adapters.ports import Store
 from peerupgrade.core.data.open_jobs import OpenJobs
-from peerupgrade.core.data.readers import orphaned_documents
+from peerupgrade.core.data.readers import best_readers, orphaned_documents, restorable_formats
+from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.refused_release import release_of_workers
 from peerupgrade.core.liveness.verdicts import Liveness
 from peerupgrade.core.messages.replies import Fetched, Reply, Resolved
@@ -21,8 +22,10 @@ from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.back_conversions import PlannedBackConversion, plan_back_conversions
 from peerupgrade.core.refusals import unverified_error
-from peerupgrade.errors import PeerUpgradeError, UnavailableError
+from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.collections import types
+from peerupgrade.runtime.collections.formats import Formats
+from peerupgrade.runtime.collections.rehearsal import rehearse_part
 from peerupgrade.runtime.collections.remote_rehearsal import rehearse_on
 from peerupgrade.runtime.operators.job_counts import count_open_jobs
 
@@ -31,30 +34,37 @@ _SAMPLE = 1000  # documents of each collection
 
 @dataclass(frozen=True, slots=True)
 class SharedData:
-    """Carries out the commands. `read` returns a snapshot, and `submit` raises any refusal."""
+    """Carries out the commands on the node `name`, whose program has the `formats`.
+
+    `read` returns a snapshot, and `submit` raises any refusal.
+    """
 
     store: Store
     read: Callable[[], Awaitable[Snapshot]]
     submit: Callable[[Resolve], Awaitable[Reply]]
     without_newer_jobs: set[tuple[int, int]]  # by epoch and number of downgrades
+    name: str
+    formats: Mapping[str, Formats]
 
     async def preview_back_conversion(
-        self, snapshot: Snapshot, version: Version, liveness: Liveness
+        self, snapshot: Snapshot, version: Version, liveness: Liveness, sample: int = _SAMPLE
     ) -> list[PlannedBackConversion]:
-        """Plan the conversion back to `version`, and let members try it on a sample."""
+        """Plan the conversion back to `version`, and let members try it on a sample, if any."""
         planned = plan_back_conversions(snapshot, version, liveness)
-        return [await self._with_sample(one, snapshot, version) for one in planned]
+        return [await self._with_sample(one, snapshot, version, sample) for one in planned]
 
     async def _with_sample(
-        self, planned: PlannedBackConversion, snapshot: Snapshot, version: Version
+        self, planned: PlannedBackConversion, snapshot: Snapshot, version: Version, sample: int
     ) -> PlannedBackConversion:
         if planned.target is None:
             return planned
         if not planned.converters:
             return replace(planned, no_sample="no member with their formats answers")
+        if not sample:
+            return planned
         members, name = list(planned.converters), planned.collection
         try:
-            tried = await rehearse_on(members, self.store, snapshot, name, version, _SAMPLE)
+            tried = await rehearse_on(members, self.store, snapshot, name, version, sample)
         except PeerUpgradeError as error:  # a preview must not stand in the way of a rollback
             return replace(planned, no_sample=error.message)
         return replace(planned, rehearsal=tried)
@@ -78,6 +88,31 @@ class SharedData:
         if is_final and not (found or snapshot.missing_partitions):
             self.without_newer_jobs.add(state)
         return found
+
+    async def rehearse_part(
+        self, snapshot: Snapshot, version: Version, liveness: Liveness, name: str, part: Part
+    ) -> Rehearsal:
+        """Try converting the next part of the collection `name`, here or on another member."""
+        readers = best_readers(snapshot, name, version)
+        members = [member.id for member in readers if liveness.is_alive(member.id)]
+        if self.name in members and name in self.formats:
+            views = snapshot.parts[name]
+            return await rehearse_part(self.formats[name], self.store, version, views, part)
+        return await rehearse_on(members, self.store, snapshot, name, version, _SAMPLE, part)
+
+    async def restore_skipped(self, collection: str, key: str, by: str) -> Resolved:
+        """Bring back one skipped document, or with "" as `key` all that can come back."""
+        snapshot = await self._counters()
+        if not is_formed(snapshot):
+            return Resolved(0)
+        if snapshot.record.downgrade is not None:
+            raise RefusedError(
+                "a downgrade awaits its decision", hint="repeat the command after it"
+            )
+        formats = restorable_formats(snapshot, collection)
+        reply = await self.submit(Resolve(collection, key, "restore", by, formats=formats))
+        assert isinstance(reply, Resolved)
+        return reply
 
     async def parked(self, collection: str, key: str) -> tuple[Parked, str] | None:
         """Return why a document is parked, and its stored value as Python's notation; or None."""

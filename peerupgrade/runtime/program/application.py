@@ -49,6 +49,7 @@ from peerupgrade.errors import ConfigError, PeerUpgradeError
 from peerupgrade.runtime.collections.collection import Collection
 from peerupgrade.runtime.collections.formats import Formats
 from peerupgrade.runtime.collections.latency import LatencyMeter
+from peerupgrade.runtime.collections.losses import convert_and_compare
 from peerupgrade.runtime.program.databases import Database
 from peerupgrade.runtime.program.guards import Guards
 from peerupgrade.runtime.program.health_checks import HealthChecks
@@ -334,7 +335,7 @@ class ApplicationRunner:
         started_s = time.perf_counter()
         formats = self._application.collections[effect.collection].formats
         with span("convert", collection=effect.collection, records=len(effect.documents)):
-            converted = formats.convert_all(effect.documents, effect.target)
+            converted = convert_and_compare(formats, effect.documents, effect.target)
         took_s = time.perf_counter() - started_s
         self._application.measured.converted[effect.collection] += len(converted)
         latency = self._application.latency.take()

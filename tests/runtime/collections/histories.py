@@ -23,6 +23,7 @@ from peerupgrade.core.raising.downgrade import RequestDowngrade
 from peerupgrade.core.raising.migration_orders import MigrationOrder
 from peerupgrade.errors import DataError, RefusedError, StaleVersionError, UnavailableError
 from tests.runtime.collections.history_jobs import Jobs
+from tests.runtime.collections.rare_fields import RareFields, declare_orders
 from tests.runtime.collections.release_series import Habit, draw_releases
 
 WEB, WORKER = "web", "worker"
@@ -52,6 +53,7 @@ class History:
         self._model = {}  # key -> possible amounts; several only after a write without a reply
         self._backups = []
         self._jobs = Jobs(seed, self.story, is_used=Habit.QUEUES_JOBS in habits)
+        self._rare = RareFields(Random(seed))
 
     @property
     def operations(self):
@@ -134,6 +136,7 @@ class History:
     async def _go_back(self):
         version = self._installed[-2].version
         self.story.append(f"go back to {version}")
+        await self._rare.before_rollback(*self._running[WEB], version)
         async with self._under_writes():
             scheme = await self.operations.read_scheme()
             try:
@@ -148,6 +151,7 @@ class History:
                 lambda record: not (record.downgrade or record.downgraded_from),
             )
             if str(record.acting) == version:
+                await self._rare.after_rollback(self._running[WEB][0])
                 self._installed.pop()
                 await self._jobs.hand_to_older_workers(self._node, version)
                 await self._install_current()
@@ -174,6 +178,7 @@ class History:
         node = self._store.make_node(name, release.version)
         release.declare_formats(node)
         self._jobs.declare(node, release)
+        declare_orders(release, node)
         if name == WEB:
             release.declare_migrations(node, self.effects)
         try:
@@ -281,6 +286,7 @@ class History:
     async def _check(self):
         await self._come_to_rest()
         await self._check_values(self._model)
+        await self._rare.check(self._running[WEB][0])
 
     async def _check_values(self, keys):
         for node, release in self._running.values():

@@ -3,7 +3,8 @@
 -- The last six KEYS are:
 --   DATA         hash: key -> document
 --   ABOUT        hash: last stamp, run id of the server that gave it, number of documents by format,
---                checkpoint of the conversion, formats from which documents were converted
+--                checkpoint of the conversion, formats from which documents were converted,
+--                fields that the latest conversion back has lost
 --   EXPIRY       sorted set: keys that expire, by time
 --   PARKED       hash: key -> why the document could not be converted
 --   SKIPPED      hash: documents that an operator has set aside

@@ -4,7 +4,7 @@
 -- nothing until all members have settled, while the conversion is paused, and while the store is
 -- unverified (R13, R16). A document that has changed since it was read is not written (R28).
 -- KEYS: those of _prelude and _data. ARGV: from the fourth on, for each document: key, format and
--- stamp with which it was read, payload, and error or ''.
+-- stamp with which it was read, payload, error or '', and the JSON list of its lost fields or ''.
 local PARKED_MAX = 1000 -- more failures mean that the codec is broken
 local refused_as =
   stale(request.id, request.incarnation, request.generation, request.raised_revision)
@@ -42,8 +42,36 @@ local function save_checkpoint()
   set_fields(ABOUT, at)
 end
 
+-- Counts the fields that converting one document back has lost, as in core/data/lost_fields.py.
+local NAMES_MAX, GROUPS_MAX = 50, 200
+local losses, listed = nil, 0
+local function count_lost(lost)
+  if not losses then
+    losses = cjson.decode(redis.call('HGET', ABOUT, 'losses') or '{}')
+    local downgrade = tonumber(record.downgrades)
+    if losses.downgrade ~= downgrade then
+      losses = {downgrade = downgrade, compared = 0, fields = {}}
+    end
+    for _ in pairs(losses.fields) do
+      listed = listed + 1
+    end
+  end
+  local fields, is_counted = losses.fields, {}
+  for _, name in ipairs(cjson.decode(lost)) do
+    if not fields[name] and listed >= NAMES_MAX then
+      name = string.gsub(name, '[.[].*', '.*', 1)
+      name = (fields[name] or listed < GROUPS_MAX) and name or '(other fields)'
+    end
+    if not is_counted[name] then
+      listed = listed + (fields[name] and 0 or 1)
+      fields[name], is_counted[name] = (fields[name] or 0) + 1, true
+    end
+  end
+  losses.compared = losses.compared + 1
+end
+
 local full, converted = false, 0
-for i = 4, #ARGV, 5 do
+for i = 4, #ARGV, 6 do
   local key, why = ARGV[i], ARGV[i + 4]
   local raw = redis.call('HGET', DATA, key)
   if raw then
@@ -53,6 +81,9 @@ for i = 4, #ARGV, 5 do
         store(key, request.target, stamp, expires, ARGV[i + 3])
         converted = converted + 1
         at['former ' .. format] = '1'
+        if ARGV[i + 5] ~= '' then
+          count_lost(ARGV[i + 5])
+        end
       elseif redis.call('HLEN', PARKED) < PARKED_MAX then
         redis.call('HSET', PARKED, key,
           cjson.encode({format = format, error = why, at_ms = text(now_ms)}))
@@ -63,6 +94,7 @@ for i = 4, #ARGV, 5 do
   end
 end
 at.converted = text(at.converted + converted)
+at.losses = losses and cjson.encode(losses)
 at.until_ms = text(math.min(at.until_ms, now_ms + request.lease_ms)) -- the clock may have been set back (R95)
 save_checkpoint()
 local mine = at.converter == request.id and at.incarnation == request.incarnation

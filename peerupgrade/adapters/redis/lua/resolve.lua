@@ -1,7 +1,9 @@
 -- resolve: applies an operator's decision about documents that could not be converted: retry, skip
 -- or delete. With the action drop, it deletes a page of the documents in formats that no member reads.
+-- With the action restore, it brings back skipped documents in certain formats whose keys are free.
 --
--- Refuses while the store is unverified (R16), and while data is moved (R39). KEYS: those of _prelude and _data.
+-- Refuses while the store is unverified (R16), while data is moved (R39), and a restore while a
+-- downgrade awaits its decision (R8). KEYS: those of _prelude and _data.
 if not record or record.identity ~= identity then
   return reply('unverified') -- the store may have lost writes (R16)
 end
@@ -37,11 +39,48 @@ if request.action == 'drop' then
   end
   return reply('resolved', request.done)
 end
+
+-- Returns the total number of documents, as text.
+local function note_in_history(here)
+  local number = here + request.done
+  if number > 0 then
+    local what = request.key ~= '' and request.key or text(number) .. ' records'
+    local inputs = request.collection .. '/' .. what
+    add_history('parked: ' .. request.action, request.by, inputs, record.acting)
+  end
+  return text(number)
+end
+
 local keys = {}
-for _, key in ipairs(redis.call('HKEYS', PARKED)) do
+for _, key in ipairs(redis.call('HKEYS', request.action == 'restore' and SKIPPED or PARKED)) do
   if request.key == '' or request.key == key then
     keys[#keys + 1] = key
   end
+end
+if request.action == 'restore' then
+  if (record.downgrade or '') ~= '' then
+    return reply('conflict') -- the master has checked the formats, or is about to (R8)
+  end
+  local is_readable, restored, replaced, unreadable = {}, 0, 0, 0
+  for _, format in ipairs(cjson.decode(request.formats)) do
+    is_readable[format] = true
+  end
+  for _, key in ipairs(keys) do
+    local raw, present = redis.call('HGET', SKIPPED, key), redis.call('HGET', DATA, key)
+    local format, stamp, expires, payload_at = parse(raw)
+    if is_expired(expires) then
+      redis.call('HDEL', SKIPPED, key)
+    elseif present and not is_expired((select(3, parse(present)))) then
+      replaced = replaced + 1
+    elseif not is_readable[format] then
+      unreadable = unreadable + 1
+    else
+      store(key, format, stamp, expires, string.sub(raw, payload_at))
+      redis.call('HDEL', SKIPPED, key)
+      restored = restored + 1
+    end
+  end
+  return reply('resolved', note_in_history(restored), text(replaced), text(unreadable))
 end
 for _, key in ipairs(keys) do
   if request.action == 'retry' then
@@ -53,10 +92,4 @@ for _, key in ipairs(keys) do
     end
   end
 end
-local number = #keys + request.done
-if number > 0 then
-  local what = request.key ~= '' and request.key or text(number) .. ' records'
-  local inputs = request.collection .. '/' .. what
-  add_history('parked: ' .. request.action, request.by, inputs, record.acting)
-end
-return reply('resolved', text(number))
+return reply('resolved', note_in_history(#keys))
