@@ -288,6 +288,8 @@ _CHANGES = {
         ("dropped formats", "is_wanted[parse(page[2][i + 1])]", "true"),
         ("parked key", "request.key == key", "true"),
         ("parked kept", "request.action == 'skip'"),
+        ("R8 restored", "(record.downgrade or '') ~= ''"),
+        ("restored key", "present and not is_expired((select(3, parse(present))))"),
     ],
     "return_slot": [
         ("R16 unverified", _UNVERIFIED),
