@@ -372,6 +372,7 @@ def _member(name: str, member: Member | None) -> members.Member:
         changed_at_ms=member.changed_at_ms,
         release_evidence=release_evidence(member).value,
         lacks_restart=member.lacks_restart,
+        program=member.process.program,
     )
 
 

@@ -172,3 +172,9 @@ def test_a_release_is_known_from_the_members_the_record_or_the_history(version, 
     seen = snapshot(record(completion=CompletedUpgrade("1.5", "2.0", 1, 2)), member("a", "2.0"))
     known = known_releases(seen, PEP440, [{"before": "0.9", "after": "1.0"}, {"after": "no such"}])
     assert bool(unknown_release_warnings(V(version), known)) != is_known
+
+
+def test_only_the_members_that_are_named_get_their_program():
+    members = [agent(name, program="celery worker") for name in ("b", "bb")]
+    (note,) = assessed(members=(*members, agent("c")), blockers=(OLDER,)).programs
+    assert note.text == "celery worker runs as b"

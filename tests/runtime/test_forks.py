@@ -280,3 +280,30 @@ async def test_unsafe_modes_of_uwsgi_are_refused_with_their_option(make, uwsgi):
     uwsgi.has_threads = False
     with pytest.raises(ConfigError, match="--enable-threads"):
         make(ephemeral=True).start_in_thread()
+
+
+async def sweep(_epoch):
+    await asyncio.Event().wait()
+
+
+def offered_jobs():
+    return SHARED.node.status().jobs
+
+
+def add_job():
+    SHARED.node.while_master(sweep, name="own")
+
+
+async def test_a_child_leaves_master_jobs_to_its_parent_while_that_runs(make, child):
+    node = make(ephemeral=True)
+    node.while_master(sweep)
+    await asyncio.to_thread(node.start_in_thread)
+
+    async def offers(*jobs):
+        return await child(offered_jobs) == jobs
+
+    assert await offers()
+    await child(add_job)  # the parent does not have this one
+    await eventually(lambda: offers("own"))
+    await asyncio.to_thread(node.stop_thread)
+    await eventually(lambda: offers("own", "sweep"))

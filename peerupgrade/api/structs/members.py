@@ -55,6 +55,8 @@ class Member(Reachability, frozen=True, kw_only=True):
             (the node is inside the program), `asked` (by a version probe), `not checked`, or
             `unknown` (its peerupgrade is too old to tell).
         lacks_restart: Whether it is an agent with an install step, but without a restart step.
+        program: The command in which an ephemeral node is embedded, such as `gunicorn` or `celery
+            worker`. It is empty for other nodes, and for those of older releases.
     """
 
     name: str = ""
@@ -88,6 +90,7 @@ class Member(Reachability, frozen=True, kw_only=True):
     changed_at_ms: int | None = None
     release_evidence: str | None = None
     lacks_restart: bool = False
+    program: str = ""
 
 
 class ExcludedMember(Response, frozen=True, kw_only=True):

@@ -26,7 +26,7 @@ async def members(*, target: Target = DEFAULT) -> None:
     OPERATING is the version that the member behaves as. LOWEST is the oldest version
     that its software supports (the setting lowest_supported). RELEASE says how it is known that
     the program runs the installed release: the node is embedded in it, a version probe has asked
-    it, or that is not checked.
+    it, or that is not checked. PROGRAM is the command in which an ephemeral node is embedded.
 
     If the store is unreachable, a note says so, and the data comes from gossip: the packets that
     nodes send to each other directly. A node that gossips but is not a member is "not registered".
@@ -43,6 +43,7 @@ async def members(*, target: Target = DEFAULT) -> None:
     now_ms = response.now_ms
     print_staleness(response)
     builds = ("BUILD",) if any("build" in member.labels for member in response.members) else ()
+    programs = ("PROGRAM",) if any(member.program for member in response.members) else ()
     print_table(
         (
             "NAME",
@@ -54,6 +55,7 @@ async def members(*, target: Target = DEFAULT) -> None:
             "ROLE",
             "ADDRESS",
             "RELEASE",
+            *programs,
         ),
         (
             (
@@ -66,6 +68,7 @@ async def members(*, target: Target = DEFAULT) -> None:
                 "master" if member.master else "",
                 (member.address or "").removeprefix("http://"),
                 member.release_evidence,
+                *(member.program for _ in programs),
             )
             for member in response.members
         ),

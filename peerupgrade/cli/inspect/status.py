@@ -123,7 +123,8 @@ def _print_why(assessment: Assessment, now_ms: int | None) -> None:
             print_message(f"{note.text}; {note.hint}")
         elif note.subject != MEMBERS or note.text not in verdict:
             descriptions.print_findings(as_findings([note]))
-    print_pairs(unchecked_lines(assessment))
+    programs = ((note.subject, plain(note.text)) for note in assessment.programs)
+    print_pairs((*programs, *unchecked_lines(assessment)))
 
 
 @command("history", responds="history")

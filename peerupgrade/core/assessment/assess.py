@@ -18,6 +18,7 @@ from msgspec import Struct
 
 from peerupgrade.core.assessment.concerns import Concern, find_concerns, shown_concerns
 from peerupgrade.core.assessment.outcome import Goal, Outcome, outcome_of
+from peerupgrade.core.assessment.programs import program_notes
 from peerupgrade.core.assessment.seen import Note, Seen
 from peerupgrade.core.assessment.troubles import troubles_of
 from peerupgrade.core.assessment.unchecked import probe_notes, unchecked_of
@@ -36,6 +37,7 @@ class Assessment(Struct, frozen=True):
         probes: What the probes of healthy programs have last received.
         failed_probes: The same for the other programs.
         outcome: How the rollout of the goal has ended; None if that is open, or without a goal.
+        programs: The programs of the members with generated names that blockers and warnings name.
     """
 
     verdict: ClusterVerdict
@@ -47,6 +49,7 @@ class Assessment(Struct, frozen=True):
     probes: tuple[Note, ...]
     failed_probes: tuple[Note, ...]
     outcome: Outcome | None
+    programs: tuple[Note, ...] = ()
 
     @property
     def concerns(self) -> tuple[Concern, ...]:
@@ -79,4 +82,5 @@ def assess(seen: Seen, goal: Goal | None = None) -> Assessment:
         probes=probe_notes(seen, are_healthy=True),
         failed_probes=probe_notes(seen, are_healthy=False),
         outcome=None if goal is None else outcome_of(goal, seen, verdict, blockers),
+        programs=program_notes(seen.current_members, blockers, warnings),
     )

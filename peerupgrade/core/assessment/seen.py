@@ -57,6 +57,7 @@ class SeenMember(Struct, frozen=True):
     health: SeenHealth | None
     release_evidence: str | None
     lacks_restart: bool
+    program: str = ""
 
 
 class SeenTurn(Struct, frozen=True):

@@ -136,6 +136,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
         runs: The jobs that the node runs, and those that were failing when it last did. This is
             None if it has no jobs, or if its release of peerupgrade does not report them.
         waits_for_peers: Whether the program keeps asking for its peers during its startup.
+        program: The command that runs in the process of an ephemeral node, whose name does not say.
     """
 
     failed: int = 0
@@ -148,6 +149,7 @@ class ProcessReport(Struct, frozen=True, omit_defaults=True):
     jobs: Annotated[tuple[str, ...], levels.ANY] = ()
     runs: Annotated[tuple[JobRun, ...] | None, levels.ANY] = None
     waits_for_peers: Annotated[bool, levels.ANY] = False
+    program: Annotated[str, levels.ANY] = ""
 
 
 NOTHING_SEEN = ProcessReport()

@@ -8,12 +8,15 @@ import signal
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future
+from pathlib import Path
 from typing import Any
 
+from peerupgrade.base.wording.foreign_text import clean_text
 from peerupgrade.errors import ConfigError, RefusedError
 from peerupgrade.tricks.peeking import target_module
 
 LAZY_APPS = "start uWSGI with --lazy-apps (lazy-apps = true)"
+_COMMAND_CHARS_MAX = 60
 
 
 def is_gunicorn() -> bool:
@@ -41,6 +44,15 @@ def is_pool_child() -> bool:
         return False
     process = current_process()
     return "PoolWorker" in process.name or target_module(process) == "concurrent.futures.process"
+
+
+def command_name() -> str:
+    """Return the name of this process's script or module. Its arguments might have secrets."""
+    script = Path(sys.argv[0] if sys.argv else "")
+    name = script.parent.name if script.stem == "__main__" else script.name
+    if name in ("", "-", "-c", "-m"):
+        name = Path(sys.executable or "python").name
+    return clean_text(name)[:_COMMAND_CHARS_MAX]
 
 
 def _uwsgi() -> Any:

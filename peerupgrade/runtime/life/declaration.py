@@ -63,6 +63,7 @@ class Role:
         receivers: Who is sent notifications.
         read_store: Reads the URL of the store again, in case its password has changed.
         listener: Open sockets for the HTTP server; None if it opens its own.
+        program: What operators see beside a generated name; by default, the process's command.
     """
 
     joins: bool = True
@@ -77,6 +78,7 @@ class Role:
     receivers: tuple[Notifying, ...] = ()
     read_store: Callable[[], str] | None = None
     listener: Listener | None = None
+    program: str = ""
 
 
 class Declaration:
@@ -88,6 +90,7 @@ class Declaration:
         startup, answers: What is known of the application's startup and requests in this process.
         before_join: Functions that are awaited before each join, and may still register hooks.
         after_input: Functions that are called whenever the state of the node may have changed.
+        parents_jobs: In a forked process, the master jobs that were registered before the fork.
     """
 
     def __init__(self, settings: Settings, connect: Connect) -> None:
@@ -105,6 +108,7 @@ class Declaration:
         self.startup, self.answers = ApplicationStartup(), Answers()
         self.before_join: list[Callable[[], Awaitable[None]]] = []
         self.after_input: list[Callable[[], None]] = []
+        self.parents_jobs = frozenset[str]()
         self.mode: Mode
         self.choose_mode()
 

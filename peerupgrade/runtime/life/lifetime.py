@@ -230,7 +230,8 @@ class Lifetime:
     async def _start_tasks(self, connected: ConnectedNode) -> None:
         declared, driver, transport = self._declared, connected.driver, connected.ports.transport
         if declared.role.has_own_program:
-            self.watch, settings = ProcessWatch(declared, connected), declared.effective_settings
+            self.watch = ProcessWatch(declared, connected, self._parent)
+            settings = declared.effective_settings
             if declared.mode.connect is open_ports and (settings.ephemeral or settings.bake_s):
                 self.watch.watch_end(self._resources, partial(self._are_children_drained, None))
         driver.start()

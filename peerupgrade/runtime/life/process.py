@@ -75,6 +75,7 @@ class Process:
         if inherited.stop_at_end is not None:
             inherited.stop_at_end.disown()
             self._declared.startup.forget()
+        self._declared.parents_jobs = frozenset(self._declared.application.master_jobs)
         self._become_child()
         self._claiming = unpatched("_thread", "allocate_lock")()
         self.lifetime = Lifetime(self._declared, self._memory, self._parent)  # mutant: fork run

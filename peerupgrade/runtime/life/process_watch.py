@@ -29,6 +29,7 @@ from peerupgrade.core.raising.startup import SETTLING_S, SLOW_S, Phase
 from peerupgrade.errors import PeerUpgradeError
 from peerupgrade.runtime.driving.waiters import finishes_within
 from peerupgrade.runtime.forks import servers
+from peerupgrade.runtime.forks.family import Parent
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.tricks.exit_status import is_exiting_with_error, watching_exits
@@ -50,8 +51,14 @@ _LETS_GO = {
 class ProcessWatch:
     """Watches the process during one lifetime of its node."""
 
-    def __init__(self, declared: Declaration, connected: ConnectedNode) -> None:
+    def __init__(
+        self, declared: Declaration, connected: ConnectedNode, parent: Parent | None
+    ) -> None:
         self._declared, self._startup = declared, declared.startup
+        # gunicorn lets its workers end in order, and their jobs may need what they have set up.
+        self._parent = None if servers.is_gunicorn() else parent
+        is_anonymous = connected.core.membership.config.ephemeral
+        self._name = (declared.role.program or servers.command_name()) if is_anonymous else ""
         self._connected, self._membership = connected, connected.core.membership
         self._is_timed = self._is_ending = self._explains_wait = False
         self._counted_s, self._jobs_due_s = -inf, inf
@@ -107,7 +114,8 @@ class ProcessWatch:
     def _report(self) -> ProcessReport:
         told, now_s = self._membership.process, self._connected.ports.clock.now_s()
         if self._membership.config.observes:  # or an older master would judge the release by it
-            return replace(told, may_vanish=True, startup_need=self._startup.need)
+            need = self._startup.need
+            return replace(told, may_vanish=True, startup_need=need, program=self._name)
         self._declared.answers.follow(
             now_s,
             expects_clients=self._expects_clients(),
@@ -126,9 +134,23 @@ class ProcessWatch:
             startup_need=self._startup.need,
             has_just_failed=self._declared.answers.has_just_failed(now_s),
             is_closed=self._startup.is_closed,
-            jobs=tuple(sorted(self._declared.application.master_jobs)),
+            jobs=self._jobs(now_s),
             waits_for_peers=self._startup.waits_for_peers(now_s),
+            program=self._name,
         )
+
+    def _jobs(self, now_s: float) -> tuple[str, ...]:
+        """Return the master jobs that this process may be given.
+
+        A pool ends its children without exit handlers, so the `finally` of a job would not run
+        there. A child therefore leaves a job to its parent for as long as the parent can run it.
+        """
+        jobs = {*self._declared.application.master_jobs}
+        if jobs and self._parent is not None:
+            parent = self._parent.gate_state()
+            if parent.is_running and now_s < parent.lease_until_s:
+                jobs -= self._declared.parents_jobs
+        return tuple(sorted(jobs))
 
     # --- a slow startup ---------------------------------------------------------------------------
 
