@@ -45,13 +45,24 @@ class NodeMiddleware:
         unguarded: The paths of requests to pass through untouched, because they last long, such as
             streams of events, or because they must always work, such as health checks. Give them as
             in the application's routes, without the prefix of a proxy or an outer application.
+        stops_node: Whether to stop the node after the application even if it ran before, as after
+            `start_in_thread`. uvicorn runs no exit handlers, so such a node otherwise stays a
+            member until its lease ends.
     """
 
-    def __init__(self, app: Application, node: Node, *, unguarded: Container[str] = ()) -> None:
+    def __init__(
+        self,
+        app: Application,
+        node: Node,
+        *,
+        unguarded: Container[str] = (),
+        stops_node: bool = False,
+    ) -> None:
         self._app = app
         self._node = node
         self._internals = internals_of(node)
         self._unguarded = unguarded
+        self._stops_node = stops_node
         self._has_lifespan = False
         self._starting: asyncio.Future[None] | None = None
         self._keeper: asyncio.Task[None] | None = None
@@ -62,7 +73,8 @@ class NodeMiddleware:
         if scope["type"] == "lifespan":
             self._has_lifespan = True
             try:
-                await _Lifespan(self._node, receive, send).run(self._app, scope)
+                lifespan = _Lifespan(self._node, receive, send, stops_node=self._stops_node)
+                await lifespan.run(self._app, scope)
             finally:
                 self._has_lifespan = False  # tests may go on without these events
             return
@@ -185,17 +197,18 @@ async def _send_unavailable(send: Send) -> None:
 class _Lifespan:
     """Handles the ASGI lifespan events: starts the node before the application, stops it after.
 
-    The application itself need not support these events. A node that runs already is left running,
-    but its cluster still learns how the startup and the process end.
+    The application itself need not support these events. A node that runs already is left running
+    without `stops_node`, but its cluster still learns how the startup and the process end.
     """
 
-    def __init__(self, node: Node, receive: Receive, send: Send) -> None:
+    def __init__(self, node: Node, receive: Receive, send: Send, *, stops_node: bool) -> None:
         self._node = node
         self._receive = receive
         self._send = send
         self._startup: Message | None = None
         self._has_answered = self._is_told_to_stop = False
         self._runs_node = not node.is_running
+        self._stops_node = stops_node or self._runs_node
 
     async def run(self, app: Application, scope: Message) -> None:
         """Start the node, run the application, and stop the node."""
@@ -263,7 +276,7 @@ class _Lifespan:
         self._has_answered = True
         if message["type"] == "lifespan.startup.complete":
             self._node.startup_done()
-        elif self._runs_node:
+        elif self._stops_node:
             await self._node.stop()
         else:  # uvicorn ends by repeating its SIGTERM, without running exit handlers
             await internals_of(self._node).process.announce_end()

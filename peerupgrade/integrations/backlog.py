@@ -141,11 +141,18 @@ class Backlog:
     def _lasts_s(self, due_in_s: float) -> float:
         return self._ttl_s and self._ttl_s + max(0.0, due_in_s)  # mutant: job delay
 
-    async def remove(self, headers: Mapping[str, str]) -> None:
-        """Stop tracking the job with these headers, because it is done or could not be sent."""
-        if KEY in headers:
-            with suppress(StaleVersionError, UnavailableError):  # then `ttl_s` ends the record
+    async def remove(self, headers: Mapping[str, str]) -> bool:
+        """Stop tracking the job with these headers, because it is done or could not be sent.
+
+        Returns:
+            False if the store could not be told. Then `ttl_s` ends the record.
+        """
+        try:
+            if KEY in headers:
                 await _repeat(lambda: self._jobs.delete(headers[KEY]))
+        except (StaleVersionError, UnavailableError):
+            return False
+        return True
 
     async def fail(self, headers: Mapping[str, str], *, due_in_s: float = 0.0) -> None:
         """Record that a job has failed, and may be delivered again after `due_in_s` or later.

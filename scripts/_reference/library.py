@@ -33,6 +33,7 @@ IMPORTED = {
     "peerupgrade.integrations.prefork": ("worker_settings",),
     "peerupgrade.integrations.backlog": ("Backlog",),
     "peerupgrade.integrations.taskiq": ("NodeMiddleware",),
+    "peerupgrade.integrations.celery": ("add_node",),
     "peerupgrade.integrations.arq": ("NodeJobs",),
     "peerupgrade.integrations.faststream": ("node_middleware", "watch_queues"),
     "peerupgrade.integrations.alembic": ("Schema", "replace_column", "remove_column"),

@@ -91,7 +91,12 @@ def typed(page):
     ]
 
 
-COMMANDED = [page for page in PAGES if any(not block.file for block in typed(page))]
+_WITH_OWN_TRIAL = ("start-celery",)
+COMMANDED = [
+    page
+    for page in PAGES
+    if page not in _WITH_OWN_TRIAL and any(not block.file for block in typed(page))
+]
 _NEEDS_REDIS = pytest.mark.skipif(
     not shutil.which("redis-server"), reason="apt install redis-server"
 )

@@ -221,3 +221,12 @@ def test_a_node_that_an_import_has_started_in_a_thread_is_used_as_it_is(program)
         assert client.put("/notes/monday?text=milk").status_code == 200
     assert app.node.is_running
     app.node.stop_thread()
+
+
+def test_such_a_node_is_stopped_with_the_application_on_request(program):
+    app = program("fastapi_app")
+    app.node.start_in_thread()
+    with TestClient(NodeMiddleware(app.app, app.node, stops_node=True)):
+        assert app.node.is_running
+    assert not app.node.is_running
+    app.node.stop_thread()

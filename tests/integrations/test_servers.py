@@ -1,7 +1,7 @@
 """Every server in the table of the guide takes a node through start, raise, outage and stop.
 
-The applications are in `tests/examples/servers`; those for Django and Celery extend the programs of
-the guide. To see a failure sooner, set TESTS_WAIT_S=15.
+The applications are in `tests/examples/servers`; the one for Django extends the program of the
+guide. To see a failure sooner, set TESTS_WAIT_S=15.
 """
 
 import asyncio
@@ -147,8 +147,7 @@ class Running:
 @asynccontextmanager
 async def run(server, home, store, broker, times=TIMES, conduct="healthy"):
     shutil.copytree(Path(__file__).parents[1] / "examples/servers", home)
-    for name in ("django_wsgi", "celery_app"):
-        (home / f"{name}.py").write_text(programs()[name])
+    (home / "django_wsgi.py").write_text(programs()["django_wsgi"])
     variables = {f"PEERUPGRADE_{name.upper()}": str(value) for name, value in times.items()}
     variables["CONDUCT"] = conduct
     variables |= {"PEERUPGRADE_STORE": store, "REDIS_URL": broker, "HOME": str(home)}
@@ -220,7 +219,7 @@ async def test_start_raise_outage_and_stop(server, store, tmp_path):
         await previous.stop()
         await app.all_answer("gates", ["note-titles", "cents"], after=["note-titles"])
         if server.name in ("gunicorn", "uWSGI", "Celery"):
-            await app.all_answer("price", "150")  # the view or the task of the guide
+            await app.all_answer("price", "150")  # the view of the guide, or a task
 
         await app.stop()
     assert await left_behind(store) == {}

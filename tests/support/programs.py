@@ -32,6 +32,7 @@ PROGRAMS = {
     "mongodb-8.0": ("mongodb=8.0.23", "mongod"),
     "mysql": ("mysql-server=9.6.0", "mysqld"),
     "newest-python": ("python=3.14.8", "python"),
+    "rabbitmq": ("rabbitmq-server=4.1.3", "rabbitmq-server"),
     "redis-6.2": ("redis-server=6.2.5", "redis-server"),
     "redis-7.4": ("redis-server=7.4.7", "redis-server"),
     "redis-8.8": ("redis-server=8.8.0", "redis-server"),

@@ -53,7 +53,7 @@ def settings() -> None:
 def template(
     name: Annotated[str, Parameter(help="File to print.", show_default="their names")] = "", /
 ) -> None:
-    """Print a file to start from: for systemd, SSH, Docker, Kubernetes or Helm.
+    """Print a file to start from: for systemd, SSH, Docker, Kubernetes, Helm or Celery.
 
     Examples:
         peerupgrade template

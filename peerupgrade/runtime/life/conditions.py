@@ -380,6 +380,17 @@ class NodeConditions:
         assert error is not None
         return error
 
+    def dismissal(self) -> BaseException | None:
+        """Return the error of `wait_ended`, or the refusal that would have failed the start.
+
+        An ephemeral node learns of the latter only later if it has started without its store.
+        """
+        membership = self._core.membership
+        refusal = membership.refusal
+        if membership.config.ephemeral and refusal and is_barred_from_serving(membership):
+            return self._refusal_error(refusal)
+        return self._error()
+
     async def _until(self, reached: Callable[[], bool]) -> None:
         error = await self._error_before(reached)
         if error is not None:

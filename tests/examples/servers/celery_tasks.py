@@ -1,4 +1,4 @@
-"""The Celery application of the guide, with one more task."""
+"""The application of `celery_app.py`, with one more task."""
 
 from celery_app import app, price
 from upgrades import node

@@ -1,4 +1,4 @@
-"""The recipe for a Celery worker on the page about Django, with a real worker."""
+"""A Celery worker that starts its node in `worker_init`, as an earlier guide advised."""
 
 import sys
 
@@ -7,12 +7,23 @@ import pytest
 from peerupgrade import Node, Settings
 from peerupgrade.adapters.embedded.server import EmbeddedServer
 from peerupgrade.testing.child import Child
-from tests.guide.blocks import blocks
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.asyncio
 
-RECIPE = "celery_member"
+RECIPE = """
+from celery.signals import worker_init
+
+
+@worker_init.connect
+def start_node(**_: object) -> None:
+    try:
+        from cluster import node
+
+        node.start_in_thread()
+    except Exception as error:
+        raise SystemExit(f"This worker cannot join the cluster: {error}") from error
+"""
 CHOSEN = {"PEERUPGRADE_CLUSTER": "shop"}  # an agent of an earlier test may have set that variable
 CLUSTER = """
 from peerupgrade import Node, Settings
@@ -42,8 +53,11 @@ def send(**_):
 
 @pytest.mark.parametrize(("installed", "works"), [("2.0", True), ("1.0", False)])
 async def test_a_worker_takes_tasks_only_if_it_is_admitted(tmp_path, installed, works):
-    (recipe,) = (block for block in blocks("django") if block.file == f"{RECIPE}.py")
-    for name, text in {recipe.file: recipe.text, "cluster.py": CLUSTER, "tasks.py": TASKS}.items():
+    for name, text in {
+        "celery_member.py": RECIPE,
+        "cluster.py": CLUSTER,
+        "tasks.py": TASKS,
+    }.items():
         (tmp_path / name).write_text(text)
     worker = Child("worker", tmp_path / "log")
     async with EmbeddedServer(tmp_path / "store") as store:

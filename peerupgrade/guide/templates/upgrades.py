@@ -1,0 +1,18 @@
+# The node of each process of your application. Change only the lines that are marked with EDIT.
+import os
+
+import peerupgrade
+
+CLUSTER = "shop"  # EDIT: the name of your application
+CHANGES: list[str] = []  # EDIT: append a name for each change that needs a gate
+
+# The image of peerupgrade sets these for an agent. This node opens no port, and never returns.
+os.environ.pop("PEERUPGRADE_LISTEN", None)
+os.environ.pop("PEERUPGRADE_ON_STOP", None)
+
+# Variables such as PEERUPGRADE_STORE give the other settings.
+settings = peerupgrade.Settings.from_env(cluster=CLUSTER, ephemeral=True, changes=CHANGES)
+node = peerupgrade.Node(settings)
+
+# from peerupgrade.integrations.django import node_middleware  # EDIT: uncomment for Django
+# middleware = node_middleware(node, unguarded={"/health"})  # EDIT: the same, and name your probes

@@ -1,0 +1,90 @@
+"""A Celery application whose tasks note what they see, one line of JSON each."""
+
+import asyncio
+import json
+import os
+import signal
+import time
+from pathlib import Path
+
+from celery import Celery, Task
+from celery.exceptions import Ignore
+
+import peerupgrade
+from peerupgrade.integrations.backlog import VERSION, Backlog
+from peerupgrade.integrations.celery import add_node
+
+node = peerupgrade.Node(peerupgrade.Settings.from_env())
+app = Celery(broker=os.environ["BROKER"], backend=os.environ["RESULTS"])
+app.conf.task_acks_late = bool(os.environ.get("ACKS_LATE"))
+app.conf.beat_schedule = {"tick": {"task": "look", "schedule": 0.3, "args": ["tick"]}}
+backlog = Backlog(node)
+if node.settings.installed != "1":
+    backlog.drain_before("2")
+add_node(app, node, backlog)
+
+
+def note(key, **seen):
+    with Path("seen").open("a") as file:
+        file.write(json.dumps({"key": key, "pid": os.getpid(), **seen}) + "\n")
+
+
+def wait_for(name):
+    while not Path(name).exists():
+        time.sleep(0.02)
+
+
+class Prepared(Task):
+    def before_start(self, *_):
+        self.request.is_prepared = True
+
+
+@app.task(name="look", bind=True, base=Prepared)
+def look(self, key):
+    assert self.request.is_prepared
+    note(key, sent=self.request.get(VERSION), gate=node.is_active("2"))
+
+
+@app.task(name="hold")
+def hold(key):
+    note(f"{key} began")
+    wait_for(key)
+    note(key, gate=node.is_active("2"))
+
+
+@app.task(name="repeat", bind=True, max_retries=None)
+def repeat(self, key):
+    if not Path(key).exists():
+        note(f"{key} {self.request.retries}")
+        raise self.retry(countdown=0.1)
+    note(key, sent=self.request.get(VERSION), gate=node.is_active("2"))
+
+
+@app.task(name="forward")
+def forward(key):
+    look.delay(key)
+
+
+@app.task(name="end", throws=(KeyError,))
+def end(key, how):
+    note(key)
+    if how == "death":
+        os.kill(os.getpid(), signal.SIGKILL)
+    if how == "time limit":
+        time.sleep(100)
+    raise {"error": ValueError, "ignore": Ignore, "expected": KeyError}[how]
+
+
+@app.task(name="store")
+def store(key):
+    node.run_sync(node.collection("jobs").get(key))
+    note(key)
+
+
+@node.while_master
+async def sweep(_epoch):
+    note("job began")
+    try:
+        await asyncio.Event().wait()
+    finally:
+        note("job ended")
