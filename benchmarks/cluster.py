@@ -21,7 +21,7 @@ class Place:
     def __init__(self, url: str, directory: Path, *, partitions: int = 1) -> None:
         self.url = url
         self._partitions = partitions
-        self._directory = directory
+        self.directory = directory
 
     @asynccontextmanager
     async def node(
@@ -33,7 +33,7 @@ class Place:
                 name="bench",
                 installed=installed,
                 store=self.url,
-                state_dir=str(self._directory / "state"),
+                state_dir=str(self.directory / "state"),
                 quarantine_s=0.0,
                 on_stop="stay",
                 partitions=self._partitions,

@@ -2,28 +2,44 @@
 
 The server does not write to its disk: an fsync takes much longer than the commands, and would hide
 the difference.
+
+A `put` that converts is compared to that of release 0.4.0, the last one that did not protect the
+caller's value with a copy.
 """
 
 from __future__ import annotations
 
+import asyncio
+import os
+import sys
+import tempfile
 import time
-from collections.abc import Awaitable, Callable
+import zipfile
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import product
+from pathlib import Path
 
 import msgspec
 
 import peerupgrade
+from benchmarks import converting_puts
 from benchmarks.cluster import place
+from benchmarks.converting_puts import KINDS, SIZES
 from benchmarks.frame import Figures, Goal, Run, percentile
 
 ABOUT = "get and put in a collection, compared to GET and SET of the same bytes with redis-py"
-LASTS = "about 10 s"
+LASTS = "about 30 s"
 TAKES = ()
 GOALS = (
     Goal("get_ratio_median", at_most=1.25),
     Goal("put_ratio_median", at_most=2.0),
+    *(Goal(f"put_{kind}_{size}_of_earlier", at_most=1.5) for kind, size in product(KINDS, SIZES)),
 )
 _COMMANDS = 5_000
 _TURN = 50  # commands per turn; the two take turns, so that other load affects both
+_ROOT = Path(__file__).parents[1]
+_EARLIER = _ROOT / "tests/releases/0.4.0/peerupgrade-0.4.0-py3-none-any.whl"
 _VALUE = {"text": "buy milk, and do not forget the bread " * 3, "words": 24}
 
 
@@ -47,7 +63,51 @@ async def run(run: Run) -> Figures:
         "bare_set_median_us": bare_put,
         "put_ratio_median": put / bare_put,
         "record_bytes": float(len(raw)),
+        **await _converting(max(1, count // _TURN // 5)),
     }
+
+
+async def _converting(turns: int) -> Figures:
+    """Compare the processor time of a `put` that converts with that of the earlier release."""
+    figures = {}
+    async with AsyncExitStack() as stack:
+        earlier = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        with zipfile.ZipFile(_EARLIER) as wheel:
+            wheel.extractall(earlier)
+        writers = [await stack.enter_async_context(_writer(path)) for path in (_ROOT, earlier)]
+        for kind, size in product(KINDS, SIZES):
+            request = f"{kind} {size} {_TURN}\n"
+            pairs = [[await write(request) for write in writers] for _ in range(turns)]
+            figures[f"put_{kind}_{size}_us"] = percentile([ours for ours, _ in pairs], 0.5)
+            ratios = [ours / theirs for ours, theirs in pairs]
+            figures[f"put_{kind}_{size}_of_earlier"] = percentile(ratios, 0.5)
+    return figures
+
+
+@asynccontextmanager
+async def _writer(packages: Path) -> AsyncIterator[Callable[[str], Awaitable[float]]]:
+    """Run `converting_puts` with the peerupgrade in a directory, and with a server of its own."""
+
+    async def write(request: str) -> float:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        process.stdin.write(request.encode())
+        return float(await process.stdout.readline())
+
+    async with place() as at:
+        async with at.bare() as bare:
+            await bare.config_set("appendonly", "no")
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", converting_puts.__file__, at.url, str(at.directory)),
+            env={**os.environ, "PYTHONPATH": str(packages)},
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+        )
+        try:
+            yield write
+        finally:
+            process.kill()
+            await process.wait()
 
 
 def _register(node: peerupgrade.Node) -> None:

@@ -14,11 +14,13 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from peerupgrade.base.wording.foreign_text import error_text
 from peerupgrade.core.data.partition_requests import is_elsewhere
 from peerupgrade.core.messages.replies import (
     Failed,
@@ -54,6 +56,7 @@ from peerupgrade.errors import (
 from peerupgrade.runtime.collections.formats import Codec, Formats
 from peerupgrade.runtime.collections.generic import Generic, Value
 from peerupgrade.runtime.collections.latency import LatencyMeter
+from peerupgrade.runtime.collections.parts import Fingerprint
 from peerupgrade.runtime.collections.read_errors import name_record
 
 CurrentWriter: TypeAlias = Callable[[], tuple[Origin, Version] | None]
@@ -159,7 +162,7 @@ class Collection(Generic[Value]):
     def __init__(self, name: str, access: Access) -> None:
         self.name = name
         self.formats = Formats(name, access.parse, access.keeps_types)
-        self._warned: set[str] = set()
+        self._warned: set[str | type[Exception]] = set()
         self._access = access
 
     def format(
@@ -306,7 +309,7 @@ class Collection(Generic[Value]):
         """
         batch = self.batch()
         batch.put(key, value, ttl_s=ttl_s, keep_ttl=keep_ttl, expect=expect, format=format)
-        (stamp,) = await batch.commit()
+        (stamp,) = await self.write(batch._changes)  # noqa: SLF001 - nobody can repeat this batch
         return stamp
 
     async def delete(self, key: str, *, expect: int | None = None) -> None:
@@ -413,7 +416,18 @@ class Collection(Generic[Value]):
 
     def _warn_of_loss(self, change: _Change, put: Put) -> None:
         """Warn once of each way in which a written value will differ when it is read back."""
-        what = self.formats.find_change(change.value, put.payload, change.format, put.format)
+        try:
+            what = self.formats.find_change(change.value, put.payload, change.format, put.format)
+        except Exception as error:  # noqa: BLE001 - codecs may raise anything
+            # The write goes on, because only readers may have what `decode` needs, such as a key.
+            if type(error) not in self._warned:
+                self._warned.add(type(error))
+                log.warning(
+                    "record %r of %r is written in format %s, but this node cannot read it back"
+                    " (%s). Check that decode and upgrade accept what encode and downgrade return",
+                    *(change.key, self.name, put.format, error_text(error)),
+                )
+            return
         if what and what not in self._warned:
             self._warned.add(what)
             log.warning("record %r of %r: %s", change.key, self.name, what)
@@ -501,6 +515,8 @@ class _Change:
         first_attempt: What was first made of a value that was not copied whole. The program's
             functions may have changed that value, so further attempts start from this document.
             The result is the same as if the first attempt had been stored and then converted.
+        at_failure: The state of that value when its batch last failed. If the program corrects the
+            value afterwards, the first attempt is outdated.
     """
 
     key: str
@@ -510,6 +526,17 @@ class _Change:
     expect: int | None
     delete: bool = False
     first_attempt: StoredDocument | None = None
+    at_failure: Fingerprint | None = None
+
+    def note_failure(self) -> None:
+        self.at_failure = None
+        if self.first_attempt is not None:
+            with suppress(Exception):  # such as a container that another thread changes just now
+                self.at_failure = Fingerprint(self.value)
+
+    def follow_correction(self) -> None:
+        if self.at_failure is not None and self.at_failure.has_changed:
+            self.first_attempt = None
 
     def encode(self, formats: Formats, target: str) -> Put | Delete:
         if self.delete:
@@ -574,7 +601,8 @@ class WriteBatch(Generic[Value]):
     async def commit(self) -> tuple[int, ...]:
         """Apply all changes of the batch atomically, in one round trip.
 
-        After any of the errors below, nothing was written, and the batch keeps its changes.
+        After any of the errors below, nothing was written, and the batch keeps its changes. If you
+        correct a value and commit again, the corrected value is stored.
 
         Each change's `expect` condition is checked against the state before the batch.
 
@@ -588,6 +616,13 @@ class WriteBatch(Generic[Value]):
             DataError: A value cannot be converted or stored.
         """
         changes = tuple(self._changes)
-        stamps = await self._collection.write(changes)  # mutant: kept batch
+        for change in changes:
+            change.follow_correction()
+        try:
+            stamps = await self._collection.write(changes)  # mutant: kept batch
+        except BaseException:
+            for change in changes:
+                change.note_failure()
+            raise
         del self._changes[: len(changes)]  # only now, so that a failed commit can be repeated
         return stamps

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -25,15 +25,23 @@ from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import ConfigError, DataError
 from peerupgrade.runtime.collections import types
-from peerupgrade.runtime.collections.copies import Encoded, encode_copy, encode_once
+from peerupgrade.runtime.collections.copies import Outcome, call_on_copy, call_once
 
 Codec: TypeAlias = Callable[[Any], Any]
 
 _ERROR_CHARS_MAX = 500
+_UNSTORABLE = (RecursionError, TypeError, ValueError, OverflowError, msgspec.MsgspecError)
 
 
 def _unchanged(value: Any) -> Any:
     return value
+
+
+class Encoded(NamedTuple):
+    """A payload, and whether making it may have changed the original value."""
+
+    payload: bytes
+    was_exposed: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,13 +143,14 @@ class Formats:
         """Do what `encode` does, and also tell whether `value` may have been changed by that."""
         begin = len(self._formats) - 1 if given is None else self._index(given)
         end = self._index(wanted)
-        encode = partial(self._convert_and_encode, self._conversions(begin, end), end)
+        convert = partial(self._convert, self._conversions(begin, end), end)
         if begin != end:  # mutant: copied value
-            return encode_copy(encode, value)
-        # Without a function of the program, nothing could change the value.
-        if self._formats[end].encode is _unchanged:
-            return Encoded(encode(value))
-        return encode_once(encode, value)
+            outcome = call_on_copy(convert, value)
+        elif self._formats[end].encode is not _unchanged:
+            outcome = call_once(convert, value)
+        else:  # without a function of the program, nothing could change the value
+            outcome = Outcome(convert(value))
+        return Encoded(self._pack(outcome.result, end), outcome.was_exposed)
 
     def recode(self, document: StoredDocument, wanted: str) -> bytes:
         """Return a document's payload in an older or a newer format. It fails as `encode` does."""
@@ -149,7 +158,7 @@ class Formats:
         if begin == end:
             return document.payload
         conversions = self._conversions(begin, end)
-        return self._convert_and_encode(conversions, end, self._decode(document, begin))
+        return self._pack(self._convert(conversions, end, self._decode(document, begin)), end)
 
     def _conversions(self, begin: int, end: int) -> list[Codec]:
         """Return the functions that lead from the format at index `begin` to the one at `end`."""
@@ -167,23 +176,42 @@ class Formats:
         return conversions
 
     @boundary()
-    def _convert_and_encode(self, conversions: Sequence[Codec], end: int, value: Any) -> bytes:
+    def _convert(self, conversions: Sequence[Codec], end: int, value: Any) -> Any:
+        """Return what the program's functions make of a value for the format at index `end`."""
         for conversion in conversions:
             value = conversion(value)
         try:
-            return self._encode(value, end)
-        except RecursionError as error:
-            raise DataError(
+            return self._formats[end].encode(value)
+        except _UNSTORABLE as error:
+            raise self._cannot_store(error) from error
+
+    def _pack(self, value: Any, place: int) -> bytes:
+        """Return the payload of a value that is ready for the format at index `place`.
+
+        A format with its own `encode` or `decode` function is stored without the types of values
+        such as dates, so that these functions get the same plain values as with earlier releases of
+        peerupgrade.
+        """
+        fmt = self._formats[place]
+        is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
+        keeps_types = self.keeps_types() and not (is_own or self.is_plain)
+        try:
+            return types.encode(value, keeps_types=keeps_types)
+        except _UNSTORABLE as error:
+            raise self._cannot_store(error) from error
+
+    def _cannot_store(self, error: Exception) -> DataError:
+        if isinstance(error, RecursionError):
+            return DataError(
                 f"a value of {self.collection!r} cannot be stored: it is nested too deeply, or"
                 " contains itself",
                 hint="store its parts as records that name each other",
-            ) from error
-        except (TypeError, ValueError, OverflowError, msgspec.MsgspecError) as error:
-            raise DataError(
-                f"a value of {self.collection!r} cannot be stored ({message_of(error)})",
-                hint="give `format` an `encode` function that makes numbers, strings, lists and"
-                " dicts of it",
-            ) from error
+            )
+        return DataError(
+            f"a value of {self.collection!r} cannot be stored ({message_of(error)})",
+            hint="give `format` an `encode` function that makes numbers, strings, lists and dicts"
+            " of it",
+        )
 
     def decode(self, document: StoredDocument) -> Any:
         """Decode a stored document and upgrade it to the newest format, or raise `DataError`."""
@@ -270,40 +298,22 @@ class Formats:
             value = fmt.upgrade(value)
         return value
 
-    @boundary()
-    def _encode(self, value: Any, place: int) -> bytes:
-        """Encode a value in the format at index `place` of the list of formats.
-
-        A format with its own `encode` or `decode` function is stored without the types of values
-        such as dates, so that these functions get the same plain values as with earlier releases of
-        peerupgrade.
-        """
-        fmt = self._formats[place]
-        is_own = fmt.encode is not _unchanged or fmt.decode is not _unchanged
-        keeps_types = self.keeps_types() and not (is_own or self.is_plain)
-        return types.encode(fmt.encode(value), keeps_types=keeps_types)
-
     def find_change(self, value: Any, payload: bytes, given: str | None, stored: str) -> str:
         """Describe how a written value will differ when it is read back; "" if it will not.
 
         `value` has the format `given`, by default the newest, and `payload` has the format
-        `stored`.
+        `stored`. If it cannot be read back at all, that error passes.
         """
         begin = len(self._formats) - 1 if given is None else self._index(given)
+        read_back = self._decode(StoredDocument(stored, 0, payload), begin)
         try:
-            read_back = self._decode(StoredDocument(stored, 0, payload), begin)
             if begin < self._index(stored) or read_back == value or repr(read_back) == repr(value):
                 return ""
             if self.is_plain and read_back == types.plain(value):
                 return ""  # the author has asked for that
-        except Exception:  # noqa: BLE001 - codecs may raise anything, and so may `==`
+            what = _difference(value, read_back)
+        except Exception:  # noqa: BLE001 - `==` may raise anything
             return ""
-        what = "it is read back as another value"
-        if isinstance(read_back, dict) and isinstance(value, dict):
-            names = sorted(str(key) for key in value if read_back.get(key) != value[key])
-            what = f"{', '.join(names)} changes or is lost when it is read back"
-        elif type(read_back) is not type(value):
-            what = f"{type(value).__name__} is read back as {type(read_back).__name__}"
         return (
             what if begin == self._index(stored) else f"{what}, because format {stored} is written"
         )
@@ -317,6 +327,15 @@ class Formats:
             f"format {name} of {self.collection!r} is not registered; known formats: {known}",
             hint="register it, or install the newer release that wrote it",
         )
+
+
+def _difference(value: Any, read_back: Any) -> str:
+    if isinstance(read_back, dict) and isinstance(value, dict):
+        names = sorted(str(key) for key in value if read_back.get(key) != value[key])
+        return f"{', '.join(names)} changes or is lost when it is read back"
+    if type(read_back) is not type(value):
+        return f"{type(value).__name__} is read back as {type(read_back).__name__}"
+    return "it is read back as another value"
 
 
 def another(value: Any) -> Any:

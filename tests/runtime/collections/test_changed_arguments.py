@@ -3,14 +3,17 @@
 import asyncio
 import gc
 import itertools
+import pickle
 import threading
 from collections import OrderedDict, deque
 from dataclasses import dataclass
 from functools import cached_property
+from random import Random
 from types import SimpleNamespace
 from typing import NamedTuple
 
 import msgspec
+import pydantic
 import pytest
 
 from peerupgrade import ConflictError, DataError
@@ -36,6 +39,11 @@ class Unhashable:
 
 class Native(msgspec.Struct):
     content: object
+
+
+class Model(pydantic.BaseModel):
+    content: object
+    link: pydantic.HttpUrl = pydantic.HttpUrl("https://example.com")
 
 
 class Named(NamedTuple):
@@ -75,6 +83,7 @@ PROTECTED = {
     "object": (Plain, content),
     "slots": (Slotted, content),
     "struct": (Native, content),
+    "model with a URL": (lambda price: Model(content=price), content),
     "namespace": (lambda price: SimpleNamespace(**price), vars),
     "nested objects": (lambda price: Plain([Plain(price)]), lambda one: one.content[0].content),
     "object with a lock": (lambda price: Plain(price, threading.Lock()), content),
@@ -164,6 +173,36 @@ async def test_a_batch_can_be_committed_again(cluster, shape):
     assert unwrap((await prices.get("k")).value) == {"amount": 500}
 
 
+@pytest.mark.parametrize("converts", [True, False])
+@pytest.mark.parametrize("shape", SHAPES)
+async def test_a_batch_that_is_committed_again_has_the_corrected_value(cluster, shape, converts):
+    wrap, unwrap = SHAPES[shape]
+    if converts:
+        prices = await mixed_prices(cluster, shape)
+    else:
+        prices = (await cluster.start("a", "1.0")).collection("prices")
+        prices.format("1.0", encode=unwrap, decode=wrap)
+    await prices.put("k", wrap({"amount": 100}))
+    batch = prices.batch()
+    batch.put("k", value := wrap({"amount": 500}), expect=0)
+    for corrected in (600, 700):
+        with pytest.raises(ConflictError):
+            await batch.commit()
+        unwrap(value)["amount"] = corrected
+    await prices.delete("k")
+    await batch.commit()
+    assert unwrap((await prices.get("k")).value) == {"amount": 700}
+
+
+async def test_each_kind_of_error_in_reading_back_is_logged_once(cluster, caplog):
+    prices = (await cluster.start("a", "1.0")).collection("prices")
+    prices.format("1.0", decode=lambda price: 1 / price["amount"])
+    for key, price in {"a": {}, "b": {}, "c": {"amount": 0}}.items():
+        assert await prices.put(key, price)
+    first, second = (text for text in caplog.messages if "cannot read it back" in text)
+    assert ("'a'" in first, "KeyError" in first, "ZeroDivisionError" in second) == (True,) * 3
+
+
 async def test_the_warning_of_a_loss_compares_the_value_as_it_was_given(cluster, caplog):
     prices = await mixed_prices(cluster, "dictionary")
     await prices.put("whole", {"amount": 500})
@@ -217,6 +256,65 @@ def test_a_rehearsal_blames_only_the_field_that_is_lost():
 def test_a_part_that_occurs_twice_is_converted_once_in_each_place():
     twice = [{"amount": 5}] * 2
     assert converted(lambda prices: [*map(to_cents, prices)], twice) == [{"amount": 500}] * 2
+
+
+@pytest.mark.parametrize("extra", [None, Plain("note"), Plain(resource())])
+def test_encode_converts_a_part_that_occurs_twice_once_in_each_place(extra):
+    twice = [{"amount": 5}] * 2
+    stored = encoded(lambda value: [*map(to_cents, value[0])], [twice, extra])
+    assert (stored, twice[0]) == ([{"amount": 500}] * 2, {"amount": 5})
+
+
+@pytest.mark.parametrize("write", [encoded, converted])
+@pytest.mark.parametrize("extra", [None, Plain("note")])
+def test_pickle_keeps_shared_references(write, extra):
+    address = {"town": "Bern"}
+    stored = write(pickle.dumps, {"bill": address, "ship": [address], "extra": extra})
+    order = pickle.loads(stored)
+    assert order["bill"] is order["ship"][0]
+
+
+def test_a_repeated_tuple_causes_no_second_call_of_encode():
+    calls = itertools.count(1)
+    assert encoded(lambda _: next(calls), [(), (), Plain("note")]) == 1
+
+
+def drawn_prices(rng, depth, seen):
+    """Return a nested value, in which a price may occur twice, and a way to all of its prices."""
+    if seen and rng.random() < 0.15:
+        return rng.choice(seen)
+    if not depth:
+        seen.append(({"amount": 5}, lambda price: [price]))
+        return seen[-1]
+    parts = [drawn_prices(rng, depth - 1, seen) for _ in range(rng.randint(1, 3))]
+    wrap, unwrap = PROTECTED[rng.choice(sorted(PROTECTED.keys() - _NOT_NESTED))]
+
+    def prices(value):
+        pairs = zip(parts, unwrap(value), strict=True)
+        return [price for (_, find), part in pairs for price in find(part)]
+
+    return wrap([part for part, _ in parts]), prices
+
+
+_NOT_NESTED = {"namespace", "beside a long list", "beside a resource"}
+
+
+@pytest.mark.parametrize("seed", range(100))
+def test_in_a_generated_value_only_the_copy_changes(seed):
+    rng, euro = Random(seed), Plain("euro")
+    value, prices = drawn_prices(rng, rng.randint(1, 3), [])
+    chosen = [rng.random() < 0.3 for _ in prices(value)]
+    change = rng.choice((lambda amount: amount * 100, float))  # 5.0 is equal to 5
+
+    def downgrade(pair):
+        for price, is_chosen in zip(prices(pair[0]), chosen, strict=True):
+            if is_chosen:
+                price["amount"] = change(price.pop("amount"))
+        return [pair[1] is euro, repr([price["amount"] for price in prices(pair[0])])]
+
+    expected = repr([change(5) if is_chosen else 5 for is_chosen in chosen])
+    assert converted(downgrade, [value, euro]) == [True, expected]
+    assert {repr(price) for price in prices(value)} == {"{'amount': 5}"}
 
 
 @pytest.mark.parametrize("euro", [object(), Plain("euro"), Slotted("euro"), Unhashable("euro")])
