@@ -71,9 +71,8 @@ def call_once(function: _Function, value: Any) -> Outcome:
 
 def _call_exposed(function: _Function, value: Any, *, separates: bool) -> Outcome:
     with suppress(Exception):
-        value = Copier(copies_objects=False, separates=separates).copy(
-            value
-        )  # mutant: partial copy
+        # mutant: partial copy
+        value = Copier(copies_objects=False, separates=separates).copy(value)
     return Outcome(function(value), was_exposed=True)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, time, timedelta, tzinfo
@@ -56,9 +56,7 @@ class Layout:
     cached: frozenset[str] = frozenset()
 
 
-@lru_cache(maxsize=1024)
-def layout_of(kind: type) -> Layout:
-    """Return the layout of a type."""
+def _find_layout(kind: type) -> Layout:
     if (nature := _nature_of(kind)) is not Nature.OBJECT:
         return Layout(nature)
     members = [item for base in kind.__mro__[:-1] for item in vars(base).items()]
@@ -71,6 +69,9 @@ def layout_of(kind: type) -> Layout:
         is_native=issubclass(kind, (Struct, SimpleNamespace)),
         cached=frozenset(name for name, one in members if isinstance(one, cached_property)),
     )
+
+
+layout_of: Callable[[type], Layout] = lru_cache(maxsize=1024)(_find_layout)
 
 
 def _nature_of(kind: type) -> Nature:
