@@ -13,6 +13,7 @@ from peerupgrade.api.structs.members import Member
 from peerupgrade.api.structs.status import Finding, Why
 from peerupgrade.core.assessment.assess import Assessment
 from peerupgrade.core.assessment.unchecked import unchecked_of
+from peerupgrade.core.data.open_jobs import possible_backlogs
 from peerupgrade.core.explain.gossip_faults import gossip_faults
 from peerupgrade.core.reasons.migration_reasons import missed_warning
 
@@ -21,7 +22,7 @@ async def read_remarks(view: NodeView, report: ClusterReport) -> Why:
     """Read the warnings that take further requests to the store."""
     missed = await view.missed_migrations(report)
     warnings = [Finding("warning", *missed_warning(migration)) for migration in missed]
-    if report.live and report.snapshot is not None:
+    if report.live and report.snapshot is not None and possible_backlogs(report.snapshot):
         jobs = await view.shared_data.endangered_jobs(report.snapshot)
         warnings += [Finding("warning", "jobs", one.evidence, one.remedy) for one in jobs]
     return Why(

@@ -31,6 +31,7 @@ from peerupgrade.api.structs.base import Author, NoParameters, Reason
 from peerupgrade.api.structs.board import Board
 from peerupgrade.api.structs.status import Finding
 from peerupgrade.api.structs.strategy import StrategyChanges, changes_in, options_of
+from peerupgrade.core.data.open_jobs import possible_backlogs
 from peerupgrade.core.data.rehearsal import Part, Rehearsal
 from peerupgrade.core.explain.rollout_timeline import latest_rollout
 from peerupgrade.core.liveness.verdicts import Verdict
@@ -625,7 +626,8 @@ class Handlers:
             )
         )
         unknown = await self._unknown_release(snapshot, command.version)
-        jobs = tuple(await self._view.shared_data.open_jobs(snapshot, command.version))
+        data, has_backlogs = self._view.shared_data, possible_backlogs(snapshot)
+        jobs = tuple(await data.open_jobs(snapshot, command.version)) if has_backlogs else ()
         warnings = (*unknown, *plan.warnings, *(one.warning for one in jobs))
         plan = msgspec.structs.replace(plan, warnings=warnings, open_jobs=jobs)
         conversions = []

@@ -278,12 +278,6 @@ class FakeNode:
     async def preview_back_conversion(self, snapshot, version, liveness, _sample):
         return plan_back_conversions(snapshot, version, liveness)
 
-    async def open_jobs(self, _snapshot, _version):
-        return []
-
-    async def endangered_jobs(self, _snapshot):
-        return []
-
     async def rehearse_part(self, _snapshot, version, _liveness, name, _part):
         self._fail()
         return Rehearsal(name, version.text, {})

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import format_version
-from peerupgrade.core.model.snapshot import FormedSnapshot
+from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 
 FORMAT = "0"  # the only format of a backlog's collection
@@ -70,17 +70,15 @@ class OpenJobs(Struct, frozen=True):
         return f"{self.evidence}; {self.remedy}"
 
 
-def possible_backlogs(snapshot: FormedSnapshot, version: Version) -> Mapping[str, bool]:
-    """Name the collections that may have newer jobs, each with whether a member announces it."""
-    record, members = snapshot.record, snapshot.members.values()
-    if version >= record.acting and not record.downgrades:  # nobody has behaved as a newer version
-        return {}
+def possible_backlogs(snapshot: Snapshot) -> Mapping[str, bool]:
+    """Name the collections that may be backlogs, each with whether a member announces it."""
+    members = snapshot.members.values()
     found = {name: True for member in members for name in member.backlogs or ()}
     for name, view in snapshot.whole_collections.items():
-        users = [member for member in members if name in member.collections]
-        is_ruled_out = users and all(member.backlogs is not None for member in users)
-        if set(view.counts) == {FORMAT} and not is_ruled_out:
-            found.setdefault(name, False)
+        if set(view.counts) == {FORMAT}:
+            users = [member for member in members if name in member.collections]
+            if not users or any(member.backlogs is None for member in users):
+                found.setdefault(name, False)
     return dict(sorted(found.items()))
 
 

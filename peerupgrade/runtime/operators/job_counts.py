@@ -30,9 +30,12 @@ async def count_open_jobs(
     store: Store, snapshot: FormedSnapshot, version: Version
 ) -> list[OpenJobs]:
     """Return the backlogs that have jobs newer than `version`, or were not read to their end."""
+    record = snapshot.record
+    if version >= record.acting and not record.downgrades:  # nobody has behaved as a newer version
+        return []
     counts = [
-        await _count(store, snapshot.record.scheme, name, version, is_announced=is_announced)
-        for name, is_announced in possible_backlogs(snapshot, version).items()
+        await _count(store, record.scheme, name, version, is_announced=is_announced)
+        for name, is_announced in possible_backlogs(snapshot).items()
     ]
     return [one for one in counts if one.jobs or one.schedules or not one.is_complete]
 
