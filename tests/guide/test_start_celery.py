@@ -293,8 +293,9 @@ async def test_the_page_loses_no_task(tmp_path, framework, pool, broker):
         await until(
             lambda: len(platform.noted("booked") + platform.noted("failed")) >= platform.ordered
         )
-    failed = platform.noted("failed")
-    ended = Counter(int(order) for order, _ in platform.noted("booked") + failed)
+        # The workers are killed afterwards, and the broker may then deliver the last task again.
+        failed = platform.noted("failed")
+        ended = Counter(int(order) for order, _ in platform.noted("booked") + failed)
     print(f"{platform.ordered} orders, of which the bad release has failed {len(failed)}")
     assert platform.errors == []
     assert {release for _, release in failed} == {"bad"}
