@@ -9,12 +9,14 @@ from peerupgrade.adapters.memory_store.state import StoreState, Transaction
 from peerupgrade.core.admission import Admission, decide_admission
 from peerupgrade.core.calendar.zones import local_time
 from peerupgrade.core.data.rehearsal import Failure, Rehearsal
+from peerupgrade.core.membership.health import Supervision
 from peerupgrade.core.messages.replies import Admitted, Refused
 from peerupgrade.core.messages.requests import Admit
 from peerupgrade.core.model.collections import CollectionView, Parked
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, ProcessReport, Slot
+from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.model.rollout import EndedRollout, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import Strategy
@@ -163,6 +165,25 @@ def test_the_duration_is_estimated_from_the_last_rollout_and_the_strategy():
         shown = replace(view, record=replace(view.record, rollout_end=end))
         plan = planned(shown, strategy=strategy)
         assert (plan.turn_s, plan.lasts_s) == (turn_s, 660.0 + 2 * (turn_s or 0))
+
+
+@pytest.mark.parametrize(
+    ("healthy_after_s", "probing", "takes_over", "lasts_s"),
+    [
+        (10, None, False, 50),
+        (10, Probing(), False, 50),
+        (2, Probing(), False, 35),
+        (1, Probing(interval_s=2, successes=2), False, 32),
+        (1, Probing(), True, 26),
+    ],
+)
+def test_a_first_estimate_includes_the_wait_for_each_program(
+    healthy_after_s, probing, takes_over, lasts_s
+):
+    wait_ms = Supervision(healthy_after_s).turn_wait_ms(probing, takes_over=takes_over)
+    view = snapshot(record(), *(member(name, turn_wait_ms=wait_ms) for name in "abc"))
+    plan = planned(view, strategy=Strategy(soak_ms=10_000))
+    assert (plan.turn_s, plan.lasts_s) == (None, lasts_s)
 
 
 ENDED = EndedRollout("1.1", V("1.0"), 1, 2, turns_done=3, turns_duration_ms=6000)

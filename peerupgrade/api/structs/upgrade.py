@@ -340,7 +340,8 @@ class UpgradePlan(Freshness, frozen=True, kw_only=True):
         batches: The same nodes, grouped by when they are down.
         starts_at: The earliest start; null if there is nothing to do.
         turn_s: How long one node took in the last rollout.
-        duration_s: The estimated duration of the whole upgrade.
+        duration_s: The estimated duration of the whole upgrade. Without `turn_s`, it includes only
+            the waits, and not the steps.
         done: The nodes that already have the version.
         skipped: The nodes that are left out.
         no_rehearsal: Why no sample of the shared data was converted as a trial, or empty.

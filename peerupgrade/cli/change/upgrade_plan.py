@@ -199,7 +199,7 @@ def _duration_text(plan: UpgradePlan) -> str:
     canary = plan.strategy is not None and strategy_of(plan.strategy).canary
     resumed = ", plus the time until an operator resumes it" if canary else ""
     if plan.turn_s is None:
-        waits = f"{span(plan.duration_s)} and " if plan.duration_s else ""
+        waits = f"{span(plan.duration_s)} of waiting, and the steps of " if plan.duration_s else ""
         upgrades = counted(len(plan.order), "node upgrade")
         return f"{waits}{upgrades}{resumed}; there is no earlier rollout to estimate them from"
     end = ""

@@ -62,6 +62,14 @@ class Supervision(Struct, frozen=True):
     healthy_after_s: float = 10.0
     wait_s: float = 600.0
 
+    def turn_wait_ms(self, probing: Probing | None, *, takes_over: bool) -> int:
+        """Return how long a turn waits for a program that starts quickly and works."""
+        if takes_over:  # it must run that long beside the old release, and then in its place
+            return round(2000 * self.healthy_after_s)
+        # The first probe is sent as the program starts, so only the later ones can pass.
+        probes_s = probing.interval_s * probing.successes if probing is not None else 0.0
+        return round(1000 * max(self.healthy_after_s, probes_s))
+
 
 @dataclass(slots=True)
 class Prober:

@@ -203,6 +203,8 @@ class Profile(Struct, frozen=True, kw_only=True):
     lacks_restart: Annotated[bool, levels.ANY] = False
     # Whether its prepare step fetches nothing, like that of an agent without `prepare_command`.
     prepare_only_checks: Annotated[bool, levels.ANY] = False
+    # How long its settings make each turn wait for a program that works; only for plans.
+    turn_wait_ms: Annotated[int, levels.ANY] = 0
 
     def profile_fields(self) -> dict[str, Any]:
         """Return the fields of `Profile` alone, as keyword arguments for another subclass."""

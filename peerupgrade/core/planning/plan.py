@@ -10,6 +10,8 @@ member has it installed.
 
 from __future__ import annotations
 
+from statistics import fmean
+
 from msgspec import Struct
 
 from peerupgrade.core.data.readers import unreadable_by_release
@@ -60,8 +62,8 @@ class Plan(Struct, frozen=True):
         opens_at_ms: When the first batch may begin; None if there is none.
         turn_s: The average duration of a node upgrade in the last rollout; None if there was none.
         lasts_s: The estimated duration including the wait before the acting version rises, without
-            pauses for operators. If `turn_s` is None, it does not include the node upgrades
-            themselves. None if there is no batch.
+            pauses for operators. If `turn_s` is None, it includes the waits that the nodes'
+            settings ask for, but not their steps. None if there is no batch.
         done: The members that have the version or a newer one.
         skipped: The members that would be left out.
         zones: How many members each zone has, and how many serve or may be down, sorted by name.
@@ -126,7 +128,8 @@ def make_plan(snapshot: Snapshot, request: PlanRequest) -> Plan:
     if is_formed(snapshot) and rollout is not None and order:
         last = snapshot.record.rollout_end
         turn_ms = last.turns_duration_ms / last.turns_done if last and last.turns_done else None
-        forecast = forecast_rollout(snapshot, rollout, round(turn_ms or 0))
+        wait_ms = fmean(node.member.turn_wait_ms for node in order)
+        forecast = forecast_rollout(snapshot, rollout, round(turn_ms or wait_ms))
         batches, opens_at_ms = forecast.batches, forecast.batches[0].begins_at_ms
         lasts_s = (forecast.ends_at_ms - opens_at_ms) / 1000
     groups, budget = capacity.overlapping(nodes, batches), strategy.budget_for(len(nodes))

@@ -180,7 +180,10 @@ class Declaration:
         settings, application, role = self.effective_settings, self.application, self.role
         gossiping = await self._gossip_config(ports.transport)
         callbacks = self.callbacks()
-        has_startup = self.startup.is_expected
+        has_startup, probing = self.startup.is_expected, application.health_checks.probing
+        turn_wait_ms = 0
+        if role.supervision is not None:
+            turn_wait_ms = role.supervision.turn_wait_ms(probing, takes_over=role.takes_over)
         config = replace(
             self.config,
             joins=role.joins,
@@ -202,6 +205,7 @@ class Declaration:
             asks_version=role.asks_version,
             prepares=callbacks.prepares,
             prepare_only_checks=role.prepare_only_checks,
+            turn_wait_ms=turn_wait_ms,
             gossip=gossiping.address if gossiping else "",
             taken_gossip=settings.gossip if gossiping and not gossiping.address else "",
             loopback=loopback_id(),
@@ -218,7 +222,7 @@ class Declaration:
             initial_state=state,
             rng=ports.rng,
             pace=Pace(full=settings.conversion_pace == "full"),
-            probing=application.health_checks.probing,
+            probing=probing,
             supervision=Supervision(healthy_after_s=0.0) if has_startup else role.supervision,
             checks=callbacks.checks,
             gossiping=gossiping,
