@@ -165,6 +165,14 @@ def probes():
     return own.health_url, own.version_url, own.version_command
 
 
+@pytest.mark.parametrize(
+    ("probe", "wait_s"), [((), 10), (("--health-url", "http://localhost/"), 2)]
+)
+def test_a_program_with_a_probe_need_not_run_long_to_count_as_healthy(run, probe, wait_s):
+    run("init", "--run", "app", *probe)
+    assert read_configuration({}, None).agent.healthy_after_s == wait_s
+
+
 @pytest.fixture
 def terminal(monkeypatch):
     """Gives `init` a terminal, and returns the function that types into it."""

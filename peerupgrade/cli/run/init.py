@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import json
 import os
 import pwd
 import re
@@ -31,6 +32,7 @@ from peerupgrade.cli.terminal.show import print_message
 from peerupgrade.errors import ConfigError
 
 _SERVICE_USER = "peerupgrade"
+_HEALTHY_AFTER_S = 2  # the default is for a program of which only its uptime is known
 _TABLES = (
     "",
     "# Tables come last: a setting below one would belong to it.",
@@ -121,7 +123,9 @@ def init(  # noqa: PLR0913 - each is an option
     AgentSettings(**probes)  # refuses a probe with which no agent would start
     directory.mkdir(parents=True, exist_ok=True)
     user = _user(runs_program=bool(answers["run"]))
-    values: dict[str, str | bool] = {**answers, "on_stop": "stay", "catch_up": True}
+    values = answers | _recommended(
+        has_probed_program=bool(answers["run"] and any(probes.values()))
+    )
     if has_remote_store := is_remote(answers["store"]):
         values["gossip_between_machines"] = True
         if name is None and answers["name"] == default["name"]:
@@ -141,6 +145,12 @@ def init(  # noqa: PLR0913 - each is an option
     if not (probes["version_url"] or probes["version_command"]):
         print_message(_NO_VERSION_PROBE)
     print_message(f"try it: peerupgrade node --config {shlex.quote(str(settings))}")
+
+
+def _recommended(*, has_probed_program: bool) -> dict[str, Any]:
+    """Return the settings that suit a new host better than the defaults do."""
+    wait = {"healthy_after_s": _HEALTHY_AFTER_S} if has_probed_program else {}
+    return {"on_stop": "stay", "catch_up": True, **wait}
 
 
 def _probes(
@@ -178,7 +188,7 @@ def _toml(values: dict[str, Any]) -> str:
     lines = ["# Settings of this node. `peerupgrade settings` prints all others."]
     for setting, value in values.items():
         lines += ["", *(f"# {line}" for line in wrap(DECLARED[setting].description, 96))]
-        text = "true" if value is True else _toml_text(value)
+        text = _toml_text(value) if isinstance(value, str) else json.dumps(value)
         lines.append(f"{'' if value else '#'}{setting} = {text}")
     return "\n".join((*lines, *_TABLES))
 
