@@ -9,7 +9,8 @@ The time of a scrape includes waiting for a processor that those keep busy; its 
 not. A second rollout has slow steps and a larger budget, so that many turns are under way at once.
 
 Ansible does the same work as a small cluster whose nodes have a process each: four commands that do
-nothing on each machine, one after the other. Both take turns.
+nothing on each machine, one after the other. Both take turns. `three_hosts.py` adds the time of
+a rollout with its usual waits.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import time
 from contextlib import AsyncExitStack
 from functools import partial
 
+from benchmarks import three_hosts
 from benchmarks.crowd import gathered
 from benchmarks.frame import Figures, Goal, Run, note, percentile
 from benchmarks.nodes import STEPS
@@ -28,7 +30,7 @@ from peerupgrade.lab.loadtest.processes import workers
 from peerupgrade.lab.loadtest.store import StorePlace, store_place
 
 ABOUT = "a rollout whose steps do nothing: time, load and growth, and Ansible for ten nodes"
-LASTS = "about 4 min"
+LASTS = "about 9 min"
 TAKES = ("nodes", "trials")
 _NODES = (200, 2_000)
 GOALS = (
@@ -41,6 +43,9 @@ GOALS = (
     Goal("growth_of_metrics", at_most=3.0),
     Goal("growth_of_metrics_cpu", at_most=3.0),
     Goal("one_by_one_of_ansible", at_most=0.2),
+    Goal("hosts_starter_median_s", at_most=35.0),
+    Goal("hosts_default_error_of_plan", at_most=0.2),
+    Goal("hosts_starter_error_of_plan", at_most=0.2),
 )
 _PERCENT = 10
 _SLOW_PERCENT, _SLOW_S = 25, 5.0
@@ -85,7 +90,7 @@ async def run(run: Run) -> Figures:
         ):
             fewest, most = (figures[name.format(one)] for one in (min(sizes), max(sizes)))
             figures[f"growth_of_{growth}"] = most / fewest
-    return {**figures, **await _beside_ansible(run)}
+    return {**figures, **await _beside_ansible(run), **await three_hosts.measure(run)}
 
 
 async def _beside_ansible(run: Run) -> Figures:

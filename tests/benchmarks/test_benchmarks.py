@@ -135,7 +135,12 @@ MEASURED = {
     "join": ["join_3_median_ms", "join_3_of_bare_loop", "store_commands_per_node_3"],
     "no_pause": ["pause_run_listen_max_ms", "failed_requests_plain"],
     "rest": ["store_commands_s_3", "packets_per_node_s_3", "agent_memory_mib"],
-    "rollout": [r"rollout_8_s", "growth_of_slow_bytes_per_node", "growth_of_metrics_cpu"],
+    "rollout": [
+        r"rollout_8_s",
+        "growth_of_slow_bytes_per_node",
+        "growth_of_metrics_cpu",
+        "hosts_starter_median_s",
+    ],
     "soak": ["memory_growth_mib", "files_growth", "tasks_growth", "upgrades"],
     "startup": ["import_of_python", "help_median_ms"],
 }
