@@ -92,6 +92,16 @@ def test_a_dead_host_is_not_to_be_skipped_while_the_acting_version_must_fall():
     assert acts(told(shown, dead="a"), "a") == [Act.START, Act.EXCLUDE]
 
 
+@pytest.mark.parametrize(
+    ("others", "under_way", "is_named"),
+    [("b", rollout(), True), ("bc", rollout(), False), ("b", None, False)],
+)
+def test_an_exclusion_that_lets_the_last_host_be_drained_says_so(others, under_way, is_named):
+    shown = view(member("a"), *map(member, others), rollout=under_way)
+    remedies = " ".join(one.remedy for one in told(shown, dead="a"))
+    assert ("to go on with b alone, which has no other node to serve" in remedies) == is_named
+
+
 def test_the_repair_of_half_a_release_is_not_to_be_interrupted():
     def ways(**changes):
         work = at(TurnStep.INSTALL, TurnState.RUNNING, **changes)

@@ -93,6 +93,7 @@ def with_caution(
         if is_spreading and doubt_about(ahead):  # an exclusion would remove what holds it back
             # mutant: R80 gone
             ways = [ROLL_BACK if way.act == Act.EXCLUDE else way for way in ways]
+        ways = [_with_outage_named(way, snapshot) for way in ways]
         risky = [way for way in ways if doubt(way)]  # mutant: R80 spread
         ways = [way for way in ways if way not in risky]
         ways += [way.only(If.TRUSTED) if way.act in _GOES_ON else ROLL_OUT_FIX for way in risky]
@@ -100,6 +101,16 @@ def with_caution(
             yield replace(blocker.noting(why, why), ways=(ROLL_BACK, ROLL_OUT_FIX, *ways))
         else:
             yield replace(blocker, ways=tuple(ways) or (wait("wait until another node serves"),))
+
+
+def _with_outage_named(way: Way, snapshot: FormedSnapshot) -> Way:
+    """Say so if an exclusion leaves a rollout with one member, which it then takes down."""
+    if way.act != Act.EXCLUDE or len(snapshot.members) != len(way.nodes) + 1:
+        return way
+    last = snapshot.members.keys() - set(way.nodes)
+    if len(last) != 1 or not last <= pending_names(snapshot):
+        return way
+    return way.to(f"go on with {min(last)} alone, which has no other node to serve during its turn")
 
 
 def _with_remedy_to_stop(
