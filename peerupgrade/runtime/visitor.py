@@ -6,6 +6,7 @@ any other node. It is not a member, so looking at a cluster changes nothing in i
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from contextlib import aclosing, suppress
 from functools import partial
@@ -18,6 +19,7 @@ from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.api.client import Client
 from peerupgrade.api.responses import rehearsal_response
 from peerupgrade.api.structs.conversion import Rehearsal
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.schemes import LIST, parse_scheme
 from peerupgrade.errors import NotFoundError, UnavailableError
 from peerupgrade.runtime.collections.remote_rehearsal import rehearse_on_members
@@ -29,6 +31,7 @@ from peerupgrade.settings import Settings
 
 _HEARTBEAT_S = 1.5  # a master sends one each second, unless its lock_ttl_s is longer
 _HEARTBEAT_MAX_S = 30.0
+_SEARCH_S = 1.0  # the server may hold millions of other keys
 
 
 class Visitor(Node):
@@ -78,7 +81,7 @@ class Visitor(Node):
                 return
             raise NotFoundError(
                 f"the store has no cluster {self.settings.cluster!r}{await self._flaws()}",
-                hint="give its name with --cluster, and check the URL",
+                hint=f"give its name with --cluster, and check the URL{await self._others()}",
             )
         self._internals.versions.scheme = parse_scheme(membership.view.record.scheme)
         heard = partial(
@@ -94,6 +97,22 @@ class Visitor(Node):
             async with aclosing(await self.operations.links[0].connect()) as line:
                 return max(0, int(await line.ask("PTTL", Keys(self.settings.cluster).lock))) / 1000
         return 0.0
+
+    async def _others(self) -> str:
+        """Name the clusters that a short search of the store finds; "" if there are none."""
+        names, cursor = set[str](), None
+        before, _, after = Keys("*").record.partition("*")
+        with suppress(UnavailableError, TimeoutError, *CONNECTION_ERRORS):
+            async with (
+                asyncio.timeout(_SEARCH_S),
+                aclosing(await self.operations.links[0].connect()) as line,
+            ):
+                while cursor != 0:
+                    search = ("MATCH", Keys("*").record, "COUNT", 1000)
+                    position, keys = await line.ask("SCAN", cursor or 0, *search)
+                    names.update(key.removeprefix(before).removesuffix(after) for key in keys)
+                    cursor = int(position)
+        return f"; it has {names_in_prose(sorted(names))}" if names else ""
 
     async def _flaws(self) -> str:
         """Say what the store lacks, which may be the reason why no cluster has formed there."""

@@ -194,6 +194,8 @@ async def test_commands_need_only_the_store(platform):
     code, output = await platform.command("status")
     assert (code, "no cluster 'default'" in output) == (ExitCode.NOT_FOUND, True)
     await (await platform.start(OLD, lease_s=600)).kill()
+    assert "; it has default" in (await platform.command("status", "--cluster", "shop"))[1]
+    assert "default, read from the store" in (await platform.command("status"))[1]
     (member,) = json.loads((await platform.command("members", "--json"))[1])["members"]
     for words in (
         ("hold", "--reason", "closing"),

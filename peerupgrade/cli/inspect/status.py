@@ -66,8 +66,10 @@ async def status(
     cluster = await chosen.client.cluster()
     if not target.printed_json(chosen.client):
         upgrade = await chosen.client.upgrade()
-        node = plain(cluster.answered_by)
-        name = f"{chosen.cluster}, reported by {node}" if chosen.cluster else f"reported by {node}"
+        source = f"reported by {plain(cluster.answered_by)}"
+        if chosen.visitor is not None:
+            source = "read from the store"
+        name = f"{chosen.cluster}, {source}" if chosen.cluster else source
         assessment = await ask_for_assessment(chosen.client, upgrade)
         verdict = assessment.verdict
         state = ("state", plain(verdict.shown_text))
