@@ -45,12 +45,24 @@ Or run a node, and ask from another terminal how its cluster is doing:
 # Commands that people guess in an emergency, and the real ones to suggest.
 _MEANT = {
     "clean": "start-over",
+    "help": "--help, or guide",
     "log": "upgrade logs",
     "reset": "start-over",
+    "rollout": "upgrade start, or upgrade status",
+    "undo": "rollback",
     "upgrade cancel": "upgrade abort",
     "upgrade revert": "rollback",
     "upgrade rollback": "rollback",
     "upgrade stop": "upgrade pause, or upgrade abort",
+    "upgrade undo": "rollback",
+    "version": "--version, or status for the cluster's version",
+}
+# What to do in place of `--dry-run`, for each command that has a preview.
+_PREVIEWS = {
+    "upgrade start": "`peerupgrade upgrade plan` takes the same options, and changes nothing",
+    "downgrade start": "`peerupgrade downgrade plan` shows what it would do",
+    "rollback": "Without --yes, it shows what it would do, and on a terminal it asks first",
+    "node": "--check tests the settings, and starts nothing",
 }
 _SKIP, _BETWEEN = "--skip", "\0"  # no argument of a process can contain a NUL
 # The whole command line, because the parser shows `_to_value` only one argument.
@@ -81,14 +93,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         print(f"peerupgrade: {warning}", file=sys.stderr)
     try:
         _check_version_option(words)
-        result = _app()(_with_one_skip(words), exit_on_error=False, print_error=False)
+        result = _run(words)
         if sys.stdout is not None:
             sys.stdout.flush()
     except CycloptsError as error:
-        command = " ".join(error.command_chain or ())
+        command = " ".join(("peerupgrade", *(error.command_chain or ())))
         text = _message(error)
         text += "" if text.endswith(("?", "...")) else "."
-        return _report_error(ConfigError(f"{text} See: peerupgrade {command} --help"))
+        return _report_error(ConfigError(f"{text} See: {command} --help"))
     except PeerUpgradeError as error:
         return _report_error(error)
     except KeyboardInterrupt:
@@ -104,6 +116,19 @@ def main(argv: Sequence[str] | None = None) -> int:
     except Exception as error:  # noqa: BLE001 - the last resort: one line instead of a traceback
         return _report_bug(error)
     return int(result) if isinstance(result, int) else ExitCode.OK
+
+
+def _run(words: list[str]) -> Any:
+    from peerupgrade.cli.commands import HELP_ALL, command_in
+
+    options, command = list(takewhile(lambda word: word != "--", words)), command_in(words)
+    if HELP_ALL in options:
+        words[options.index(HELP_ALL)] = "--help"
+    elif command is not None and command.common and {"--help", "-h"}.intersection(options):
+        from peerupgrade.cli.short_help import print_short_help
+
+        return print_short_help(_app, command)
+    return _app()(_with_one_skip(words), exit_on_error=False, print_error=False)
 
 
 def _before_imports(words: Sequence[str], *, is_own_process: bool) -> None:
@@ -155,7 +180,7 @@ def _with_one_skip(words: Sequence[str]) -> list[str]:
     return [*kept[:first], *joined, *kept[first:], *words[at:]]
 
 
-def _app() -> App:
+def _app(help_formatter: Any = None) -> App:
     from cyclopts import App, Group, Parameter
 
     from peerupgrade.cli.commands import add_commands
@@ -166,6 +191,7 @@ def _app() -> App:
         help=_HELP,
         help_epilogue=f"Exit codes:\n\n{codes}\n\nPEERUPGRADE_DEBUG=1 shows tracebacks.",
         help_format="plaintext",
+        help_formatter=help_formatter,
         group_parameters=Group("Options", sort_key=0),
         version=_version,
         default_parameter=Parameter(converter=_to_value),
@@ -198,6 +224,9 @@ def _message(error: CycloptsError) -> str:
         option = (error.token.keyword or error.token.value).partition("=")[0]
         if means_store(option) and any("--store" in one.names for one in error.argument_collection):
             return f"Unknown option: {option}. Did you mean --store?"
+        preview = _PREVIEWS.get(" ".join(error.command_chain or ()))
+        if option == "--dry-run" and preview:
+            return f"Unknown option: {option}. {preview}"
     if isinstance(error, CoercionError) and error.target_type is float and error.token is not None:
         return f"{error.token.keyword} is {error.token.value!r}, not a number"
     # If the option was given without its value, or is misspelt, the parser's own message is better.

@@ -14,6 +14,8 @@ from itertools import count
 
 from cyclopts import App, Group
 
+HELP_ALL = "--help-all"
+
 
 @dataclass(frozen=True, slots=True)
 class Command:
@@ -28,6 +30,7 @@ class Command:
         responds: The endpoint of the HTTP API whose response `-o json` prints, if any.
         prints: The type of any other JSON that the command prints, as `module:name`.
         deprecated: What to use instead, if the command is deprecated.
+        common: The options that `--help` explains, if there are too many to explain all.
     """
 
     words: str
@@ -38,6 +41,7 @@ class Command:
     responds: str = ""
     prints: str = ""
     deprecated: str = ""
+    common: str = ""
 
     @property
     def help(self) -> str:
@@ -69,13 +73,21 @@ GROUPS: Mapping[str, tuple[Command, ...]] = {
 }
 
 
-def deprecation(words: Sequence[str]) -> str:
-    """Return the warning for a command line with a deprecated command; "" for any other one."""
+def command_in(words: Sequence[str]) -> Command | None:
+    """Return the command with which a command line begins."""
     for command in (command for commands in GROUPS.values() for command in commands):
         own = command.words.split()
-        if command.deprecated and words[: len(own)] == own:
-            return f"{command.words} is deprecated: {command.deprecated}"
-    return ""
+        if words[: len(own)] == own:
+            return command
+    return None
+
+
+def deprecation(words: Sequence[str]) -> str:
+    """Return the warning for a command line with a deprecated command; "" for any other one."""
+    command = command_in(words)
+    if command is None or not command.deprecated:
+        return ""
+    return f"{command.words} is deprecated: {command.deprecated}"
 
 
 def ending_with(word: str) -> list[str]:

@@ -21,13 +21,14 @@ class Declared(NamedTuple):
     responds: str
     prints: str
     deprecated: str
+    common: str
 
 
 DECLARED: list[Declared] = []  # of all modules that were imported
 
 
 def command(
-    words: str, *, responds: str = "", prints: str = "", deprecated: str = ""
+    words: str, *, responds: str = "", prints: str = "", deprecated: str = "", common: str = ""
 ) -> Callable[[_F], _F]:
     """Decorator: make a function a command of the command line, with its docstring as help.
 
@@ -40,10 +41,12 @@ def command(
             asks no node.
         prints: The type of any other JSON that the command prints, as `module:name`.
         deprecated: What to use instead, if the command is deprecated.
+        common: The options that `--help` explains, if there are too many to explain all. It then
+            shows only the first of the further paragraphs, too.
     """
 
     def declare(run: _F) -> _F:
-        DECLARED.append(Declared(words, run, responds, prints, deprecated))
+        DECLARED.append(Declared(words, run, responds, prints, deprecated, common))
         if not iscoroutinefunction(run):
             return run
         # Imported here, because it loads asyncio, which the other commands do not need.

@@ -58,5 +58,6 @@ def _help(declared: Declared) -> Mapping[str, str]:
         "responds": declared.responds,
         "prints": declared.prints,
         "deprecated": declared.deprecated,
+        "common": declared.common,
     }
     return {name: text for name, text in fields.items() if text}

@@ -20,7 +20,7 @@ from peerupgrade.cli import main
 
 def shown(words):
     with contextlib.redirect_stdout(io.StringIO()) as out:
-        main([*words.split(), "--help"])  # -OO strips asserts
+        main([*words.split(), "--help-all"])  # -OO strips asserts
     return out.getvalue()
 
 json.dump({words: shown(words) for words in json.load(sys.stdin)}, sys.stdout)
@@ -29,7 +29,7 @@ json.dump({words: shown(words) for words in json.load(sys.stdin)}, sys.stdout)
 
 @pytest.fixture(scope="module")
 def helps():
-    """Words of a command -> what `--help` prints."""
+    """Words of a command -> what `--help-all` prints."""
     done = subprocess.run(
         [sys.executable, "-OO", "-c", SHOW_ALL],
         input=json.dumps(["", *NOUNS, *COMMANDS]),
@@ -87,6 +87,37 @@ def test_a_noun_lists_its_commands(helps, noun):
     assert NOUNS[noun] in helps[noun]
     for name in subcommands(_app()[noun]):
         assert f"│ {name} " in helps[noun]
+
+
+@pytest.mark.parametrize("words", COMMANDS)
+def test_the_usual_help_is_short_and_still_names_every_option(helps, run, monkeypatch, words):
+    monkeypatch.setenv("COLUMNS", "80")
+    code, shown, _ = run(*words.split(), "--help")
+    assert code == ExitCode.OK
+    assert len(shown.splitlines()) <= 70
+    assert max(map(len, shown.splitlines())) <= 80
+    options = re.compile(r"^│ (?:\*  |   )?(--[\w-]+)", re.MULTILINE)
+    assert set(options.findall(helps[words])) <= set(re.findall(r"--[\w-]+", shown))
+    if common := COMMANDS[words].common:
+        assert set(options.findall(shown)) == set(common.split())
+        assert f"peerupgrade {words} --help-all" in shown
+
+
+@pytest.mark.parametrize(
+    ("typed", "pointer"),
+    [
+        ("help", "--help, or guide"),
+        ("version", "--version"),
+        ("rollout status", "upgrade status"),
+        ("undo", "rollback"),
+        ("upgrade start 2.0 --dry-run", "peerupgrade upgrade plan"),
+        ("rollback --dry-run", "Without --yes"),
+    ],
+)
+def test_a_guess_from_another_tool_gets_a_pointer(run, typed, pointer):
+    code, _, err = run(*typed.split())
+    assert code == ExitCode.USAGE
+    assert pointer in err
 
 
 def test_a_deprecated_command_works_and_warns(run, monkeypatch):

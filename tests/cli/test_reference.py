@@ -64,7 +64,7 @@ def test_every_command_with_json_has_a_schema(run):
 
 def test_every_command_that_asks_a_node_has_a_schema(run):
     asking = {
-        one.words for one in COMMANDS if "Node to ask" in run(*one.words.split(), "--help")[1]
+        one.words for one in COMMANDS if "Node to ask" in run(*one.words.split(), "--help-all")[1]
     }
     assert asking - {"ui"} == {one.words for one in COMMANDS if one.responds}
 

@@ -52,7 +52,11 @@ _MAY_RETURN = (  # R82
 )
 
 
-@command("rollback", responds="upgrade")
+@command(
+    "rollback",
+    responds="upgrade",
+    common="--yes --now --convert-back --reason --wait --cluster --store",
+)
 async def rollback(
     version: Annotated[
         str, option("Older version to install on every node.", "the last good one")

@@ -227,7 +227,11 @@ def _is_same(version: str, left_out: Collection[str], prepare_only: bool, rollou
     return only_prepares == prepare_only and is_doing_it(rollout, version, left_out)
 
 
-@command("upgrade start", responds="start_upgrade")
+@command(
+    "upgrade start",
+    responds="start_upgrade",
+    common="--wait --queue --budget --canary --soak --bake --on-unhealthy --cluster",
+)
 async def start(
     version: NewVersion,
     /,
@@ -239,7 +243,7 @@ async def start(
     """Upgrade every node to a version, one after the other.
 
     Each node runs these steps: prepare, drain, install, restart, verify and undrain. The node's
-    settings define the steps: see `peerupgrade node --help`. Without an install command, the
+    settings define the steps: see `peerupgrade settings`. Without an install command, the
     rollout waits until an operator has installed the version. If a step fails, the rollout pauses,
     unless --on-unhealthy or --failures applies. Unhealthy nodes go first, and so do nodes that have
     the release of an aborted rollout. The master is upgraded after all other nodes, and first hands
@@ -336,7 +340,7 @@ def _start_warnings(plan: UpgradePlan | None, assessment: Assessment) -> Iterato
         yield "warning", f"the upgrade will wait, because {plain(concern.evidence)}"
 
 
-@command("restart", responds="start_task")
+@command("restart", responds="start_task", common="--task --skip --wait --budget --soak --cluster")
 async def restart(
     *,
     task: Annotated[
@@ -369,7 +373,11 @@ async def restart(
     return await control.finish(client, upgrade, f"the task {task!r} started")
 
 
-@command("upgrade change", responds="change_upgrade")
+@command(
+    "upgrade change",
+    responds="change_upgrade",
+    common="--budget --soak --bake --on-unhealthy --cluster",
+)
 async def change(
     *,
     chosen: ChangedStrategy = UNCHANGED,

@@ -54,7 +54,9 @@ _Sample = Annotated[
 ]
 
 
-@command("upgrade plan", responds="plan_upgrade")
+@command(
+    "upgrade plan", responds="plan_upgrade", common="--budget --canary --soak --bake --cluster"
+)
 async def plan(
     version: NewVersion,
     /,

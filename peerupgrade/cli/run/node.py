@@ -46,7 +46,7 @@ Options = make_options(
 _NOT_GIVEN: Any = Options()
 
 
-@command("node")
+@command("node", common="--name --cluster --installed --store --run --config --check")
 def node(
     *,
     config: Annotated[
