@@ -294,3 +294,37 @@ def test_debian_versions_are_sorted_like_dpkg():
     texts = texts.split()
     expected = sorted(texts, key=cmp_to_key(by_debian))
     assert sorted(texts, key=DEBIAN.parse) == expected
+
+
+def advice_for(scheme, text):
+    """Return the refusal of a version, or else the warning about it."""
+    try:
+        scheme.parse(text)
+    except VersionError as error:
+        return f"{error.args[0]}; {error.hint}"
+    return scheme.warning_about(text)
+
+
+@given(
+    st.sampled_from([PEP440, SEMVER, CALVER, DEBIAN]),
+    st.from_regex(r"(sha-|g)?[0-9a-f]{3}[0-9]{3}[0-9a-f]([0-9a-f]{32}f)?(-dirty)?", fullmatch=True),
+)
+def test_a_commit_hash_is_refused_or_warned_of_with_advice_that_needs_no_order(scheme, text):
+    advice = advice_for(scheme, text)
+    if not re.fullmatch(r"\D*20\d\d[01]\d\d(-dirty)?", text):  # it may be a date
+        assert all(word in advice for word in ("commit hash", "changes", "build"))
+        assert "to debian" not in advice
+
+
+@pytest.mark.parametrize("text", ["1234a56", "1234567", "90817263", "123456b"])
+def test_a_hash_that_is_a_version_by_chance_is_warned_of_unless_it_is_listed(text):
+    assert str(PEP440.parse(text)) == text
+    assert "looks like a commit hash" in PEP440.warning_about(text)
+    assert Scheme("list", (text,)).warning_about(text) == ""
+
+
+@pytest.mark.parametrize(
+    "text", ["2.0", "4711", "20240115", "202401151230", "1705312200", "2.0+g9f3c2ab", "2024a1"]
+)
+def test_dates_counters_and_builds_are_not_taken_for_hashes(text):
+    assert advice_for(PEP440, text) == ""

@@ -30,6 +30,13 @@ LIST = "list"
 _LIST_CHARS_MAX = 32_768  # it is in the cluster record
 _DROPPED = re.compile(r"([1-9][0-9]{0,8})-dropped")  # older releases read it as a version
 _LISTABLE = re.compile(rf"[0-9A-Za-z](?:{VERSION_CHARACTERS})?")
+# A commit hash, alone or as in the tags sha-9f3c2ab and 9f3c2ab-dirty.
+_HASH = re.compile(r"(?:[a-z]+-)?g?([0-9a-f]{7,64})(?:-[a-z]\w*)?", re.IGNORECASE)
+_DATE_OR_COUNTER = re.compile(r"20\d\d[01]\d+|\d{10,}")
+_INSTEAD_OF_HASH = (
+    "give the hash as the setting build, and replace installed by the setting changes, which may"
+    " be empty; see `peerupgrade guide start-kubernetes`"
+)
 
 
 @dataclass(frozen=True)
@@ -99,6 +106,18 @@ class Scheme:
             f" {dropped + old}-dropped, if no node and no data has these versions"
         )
 
+    def warning_about(self, text: str) -> str:
+        """Return a warning if a valid version is probably a commit hash; otherwise "".
+
+        Some hashes, such as 1234a56, are versions by chance. A list gives hashes a true order.
+        """
+        if self.name == LIST or not _looks_like_hash(text):
+            return ""
+        return (
+            f"version {text!r} looks like a commit hash. Hashes have no order, so the next commit"
+            f" may be refused as older. If it is one, {_INSTEAD_OF_HASH}"
+        )
+
     def parse(self, text: str) -> Version:
         """Parse a version, or raise a `VersionError` that names the schemes that accept it."""
         if not isinstance(text, str):
@@ -138,6 +157,12 @@ class Scheme:
                 hint=f"{guess}append it to the setting changes, or to the version_list of every"
                 " node (an agent reads that file again on SIGHUP)",
             )
+        if _looks_like_hash(text):  # `debian` would accept many, and order them by their digits
+            return VersionError(
+                f"version {text!r} is not valid {self.name}, and looks like a commit hash",
+                hint=f"hashes have no order, so {_INSTEAD_OF_HASH}. For rollouts on hosts, set"
+                f" version_scheme to {LIST} (with a version_list that contains it) on every node",
+            )
         others = [name for name in _KEYS if name != self.name and _parse(name, text)]
         if _LISTABLE.fullmatch(text):
             others.append(f"{LIST} (with a version_list that contains it)")
@@ -145,6 +170,11 @@ class Scheme:
         if others:
             hint += f", or set version_scheme to {' or '.join(others)} on every node"
         return VersionError(f"version {text!r} is not valid {self.name}", hint=hint)
+
+
+def _looks_like_hash(text: str) -> bool:
+    found = _HASH.fullmatch(text)
+    return found is not None and not _DATE_OR_COUNTER.fullmatch(found[1])
 
 
 def parse_changes(names: str) -> Scheme:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Mapping
 from typing import Any
 
-from peerupgrade.base.reading.texts import entries, plain, read_file
+from peerupgrade.base.reading.texts import entries, plain, read_file, warn_once
 from peerupgrade.core.messages.inputs import InstalledChanged
 from peerupgrade.core.model.schemes import LIST, Scheme, are_compatible
 from peerupgrade.core.model.versions import Version
@@ -54,7 +54,10 @@ def supported(scheme: Scheme, installed: str, lowest: str) -> tuple[Version, Ver
     if scheme.are_changes:
         oldest, newest = scheme.ends
         installed, lowest = installed or newest, oldest if lowest == "0" else lowest
-    return scheme.parse_supported(installed, lowest)
+    versions = scheme.parse_supported(installed, lowest)
+    if warning := scheme.warning_about(versions[0].text):
+        warn_once(warning)
+    return versions
 
 
 class VersionReader:
