@@ -279,7 +279,7 @@ class Settings:
             MEMBERSHIP,
             "Whether a stopped node leaves the cluster or stays a member. If this is not given, the"
             " node leaves, but where nodes are upgraded in place, a raise waits up to five minutes"
-            " for its return.",
+            " for its return. An ephemeral node always leaves, and ignores the variable.",
         ),
     ] = _STOP_NOT_GIVEN
     stop_timeout_s: Annotated[
@@ -665,10 +665,24 @@ def _with_variables(defaults: dict[str, Any]) -> dict[str, Any]:
                     hint="give only one of them",
                 )
             given[name] = texts.read_value(path, f"{variable}_FILE")
-    chosen = defaults | given
+    chosen = defaults | without_inherited_stay(given, defaults | given)
     if isinstance(chosen.get("name"), str):
         chosen["name"] = chosen["name"].replace(sources.HOST, sources.host_name())
     return chosen
+
+
+def without_inherited_stay(
+    variables: Mapping[str, Any], chosen: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the settings that `variables` give, but not `on_stop=stay` for an ephemeral node.
+
+    The image of peerupgrade sets that variable for the nodes that keep their name. An ephemeral
+    node in the same image inherits it, which is no mistake of its user. `chosen` has the settings
+    from all sources.
+    """
+    is_ephemeral = chosen.get("ephemeral") or chosen.get("observer")
+    ignored = ("on_stop", "stay") if is_ephemeral else None
+    return {name: value for name, value in variables.items() if (name, value) != ignored}
 
 
 def is_expected_back(settings: Settings) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from peerupgrade import settings
+from peerupgrade import Node, settings
 from peerupgrade.agent.config.configuration import DECLARED, read_configuration, warnings
 from peerupgrade.agent.config.settings import DECLARED as OF_AGENT
 from peerupgrade.agent.config.settings import AgentSettings
@@ -553,3 +553,20 @@ def test_a_command_that_needs_a_shell_is_refused_at_the_start(name):
     given = {"load": command} if name.endswith("s") else command
     with pytest.raises(ConfigError, match=rf"{name}.* runs without a shell"):
         AgentSettings(**{name: given})
+
+
+@pytest.mark.parametrize("kind", ["ephemeral", "observer"])
+def test_only_an_ephemeral_node_ignores_the_stay_of_the_image(run, started, monkeypatch, kind):
+    monkeypatch.setenv("PEERUPGRADE_ON_STOP", "stay")
+    assert Settings.from_env(name="n1", installed="1.0").on_stop == "stay"
+    assert Settings.from_env(installed="1.0", **{kind: True}).on_stop == "leave"
+    assert run("node", *REQUIRED)[0] == run("node", *REQUIRED, f"--{kind}")[0] == 0
+    monkeypatch.setenv(f"PEERUPGRADE_{kind.upper()}", "true")
+    assert run("node", *REQUIRED)[0] == 0
+    assert [one.settings.on_stop for one in started] == ["stay", "leave", "leave"]
+    assert "never returns" in run("node", *REQUIRED, "--on-stop", "stay")[2]
+
+
+def test_a_node_warns_of_a_version_that_looks_like_a_hash(caplog):
+    Node(Settings(name="n1", installed="4711a08"))
+    assert "'4711a08' looks like a commit hash" in caplog.text

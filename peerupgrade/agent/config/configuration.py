@@ -134,7 +134,7 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
 
     The default `file` is `PEERUPGRADE_CONFIG`, or else `peerupgrade.toml` if that exists.
     """
-    chosen = _from_file_and_environment(file)
+    chosen = _from_file_and_environment(file, options)
     _turn_off(chosen, [name for name, value in options.items() if _is_turned_off(name, value)])
     _merge(chosen, _from_options(options))
     for name in ("store", "token"):
@@ -153,14 +153,16 @@ def read_configuration(options: Mapping[str, Any], file: str | None) -> Configur
 
 def read_store_settings(file: str | None = None) -> dict[str, Any]:
     """Like `read_configuration`, but only for the store's settings and the files they name."""
-    chosen = _from_file_and_environment(file)
+    chosen = _from_file_and_environment(file, {})
     _read_secret(chosen, "store")
     return {name: chosen[name] for name in _OF_THE_STORE if name in chosen}
 
 
-def _from_file_and_environment(file: str | None) -> dict[str, Any]:
+def _from_file_and_environment(file: str | None, options: Mapping[str, Any]) -> dict[str, Any]:
     chosen: dict[str, Any] = {}
-    for source in (_from_file(file), _from_environment()):
+    in_file, in_variables = _from_file(file), _from_environment()
+    everything = {**in_file, **in_variables, **options}
+    for source in (in_file, settings.without_inherited_stay(in_variables, everything)):
         _merge(chosen, source)
     return chosen
 
