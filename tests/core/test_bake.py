@@ -172,3 +172,19 @@ def test_why_names_the_crashes_while_no_container_runs():
     (blocker,) = all_blockers(state, BEGAN_MS)
     assert "2.0 has crashed" in blocker.evidence
     assert "deploy 1.0 again" in blocker.remedy
+
+
+@pytest.mark.parametrize("observes", [False, True])
+@pytest.mark.parametrize("runs", [1, 3])
+def test_a_job_with_an_old_image_is_no_reason_to_deploy_the_old_release(runs, observes):
+    server = new(ephemeral=True)
+    upgrade = decide(BEGAN_MS, server)[1].record.upgrade
+    job = member("job", "1.0", ephemeral=True, observes=observes)
+    for _ in range(runs):
+        _, state = decide(BEGAN_MS + 1, server, job, bake=BAKE, upgrade=upgrade)
+        upgrade = state.record.upgrade
+    _, state = decide(BEGAN_MS + 2, server, upgrade=upgrade)
+    (blocker,) = find_blockers(state, BEGAN_MS + 2)
+    assert "job joined with the older release 1.0" in blocker.evidence
+    assert "deploy 2.0 to whatever still starts with 1.0, such as a cron job" in blocker.remedy
+    assert "1.0 again" not in blocker.remedy

@@ -3,7 +3,8 @@
 A member reports why it has not switched in `Member.failure`, and why its program is not healthy in
 `Health.note`. Both fields are text in the store, and a master of any release may read them. So the
 wording below is part of the protocol and must not change. Only this module knows it: rules decide
-on the types. The same applies to the reason of the hold after an abort or a downgrade.
+on the types. The same applies to the reason of the hold after an abort or a downgrade, and
+to the reason why a bake time has started over.
 """
 
 from __future__ import annotations
@@ -46,6 +47,17 @@ def read_failure(text: str) -> SwitchFailure | None:
         return None
     obstacle = next(obstacle for obstacle in SwitchObstacle if text.startswith(obstacle.value))
     return SwitchFailure(obstacle, text.removeprefix(obstacle.value))
+
+
+def older_joined_text(names: str, release: str) -> str:
+    """Return the reason of a bake time that starts over because an older release has joined."""
+    return f"{names} joined with the older release {release}"
+
+
+def read_older_joined(reason: str) -> str | None:
+    """Return the older release for which a bake time has started over; None for other reasons."""
+    _, found, release = reason.rpartition(older_joined_text("", ""))
+    return release if found else None
 
 
 class RollbackScope(StrEnum):

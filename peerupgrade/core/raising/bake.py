@@ -37,6 +37,7 @@ from peerupgrade.core.model.hooks import HookPhase
 from peerupgrade.core.model.member import (
     Member,
 )
+from peerupgrade.core.model.notes import older_joined_text
 from peerupgrade.core.model.record import Bake, ClusterRecord, FormedRecord, LevelBake
 from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot
 from peerupgrade.core.model.versions import Version
@@ -140,7 +141,7 @@ def _older_release_setback(snapshot: FormedSnapshot) -> str:
     """Say which members lack the version that was being baked; "" if there are none."""
     for version, names in groups.by_installed(snapshot):
         if version <= snapshot.record.acting:
-            return f"{groups.join_members(snapshot, names)} joined with the older release {version}"
+            return older_joined_text(groups.join_members(snapshot, names), version.text)
     return ""
 
 

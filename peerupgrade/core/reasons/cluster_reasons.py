@@ -9,6 +9,7 @@ from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.model.holders import holds_of, is_of_abort, recent_owners
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Member
+from peerupgrade.core.model.notes import read_older_joined
 from peerupgrade.core.model.record import Bake, ClusterRecord
 from peerupgrade.core.model.rules import rule_text
 from peerupgrade.core.model.service import failure_text
@@ -97,7 +98,14 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     )
     # `bake end` is no advice here, because it locks out the release that may be needed.
     is_stuck = setback.times >= _SETBACKS_MAX
-    ways = (ROLL_BACK, DEPLOY_FIX) if is_stuck else (wait(), ROLL_BACK.only(If.LASTS), DEPLOY_FIX)
+    if older := read_older_joined(setback.reason):
+        # Nothing speaks against the new release: some program was left out of its deploy.
+        update = fix(f"deploy {version} to whatever still starts with {older}, such as a cron job")
+        ways = (update,) if is_stuck else (wait(), update)
+    elif is_stuck:
+        ways = (ROLL_BACK, DEPLOY_FIX)
+    else:
+        ways = (wait(), ROLL_BACK.only(If.LASTS), DEPLOY_FIX)
     return Blocker(bake_time.code, "", since_ms, evidence, ways, is_overdue=is_stuck)
 
 
