@@ -63,3 +63,25 @@ def test_the_status_shows_the_bake_time_of_a_rollout_like_that_of_containers(run
     rollout = Rollout("3.9", member.installed, "ann", "", NOW_MS, Strategy(bake_ms=600_000))
     node.knows(record=replace(RECORD, rollout=rollout), members={"n1": member})
     assert "becomes active in 10m" in run("status")[1]
+
+
+@pytest.mark.parametrize(
+    ("change", "state", "code", "said"),
+    [
+        ("cents", {}, ExitCode.OK, "cents is active"),
+        ("titles", {}, ExitCode.OK, "titles is active"),
+        ("cents", {"settled_revision": 0}, ExitCode.NOT_SETTLED, "have not switched"),
+        ("cents", {"identity": "of another server"}, ExitCode.NOT_SETTLED, "may have lost writes"),
+        ("tags", {}, ExitCode.NOT_SETTLED, "tags is not active"),
+        ("coupons", {}, ExitCode.NOT_SETTLED, "does not know coupons"),
+        ("", {}, ExitCode.USAGE, "empty"),
+    ],
+)
+def test_a_pipeline_learns_whether_its_change_is_active(run, node, change, state, code, said):
+    scheme = node.scheme = parse_changes("titles,cents,tags")
+    versions = dict.fromkeys(("acting", "floor", "data"), scheme.parse("cents"))
+    record = replace(RECORD, scheme=scheme.text, **versions, **state)
+    node.knows(record=record, members={})
+    status, out, err = run("upgrade", "status", "--until-active", change, "--timeout", "0.1s")
+    assert said in " ".join((out + err).split())
+    assert status == code

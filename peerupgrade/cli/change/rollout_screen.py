@@ -65,6 +65,8 @@ def print_end(
     if outcome.failure:
         if not target.as_json:
             print_message(rollout_progress.with_failed_nodes(outcome.failure, upgrade))
+            if not goal.rollout_id:
+                print_message("to wait for a platform's deploy, use --until-active CHANGE")
         return ExitCode.NOT_SETTLED
     for reservation in outcome.reservations:
         print_message(f"warning: the rollout has ended, but {reservation}; see peerupgrade why")

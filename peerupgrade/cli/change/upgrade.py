@@ -21,6 +21,7 @@ from peerupgrade.cli.change.named_abort import abort_named
 from peerupgrade.cli.change.planning import ask_for_plan, plan_warnings
 from peerupgrade.cli.change.queueing import Queue
 from peerupgrade.cli.change.rollout_screen import print_end, print_rollout
+from peerupgrade.cli.change.until_active import wait_until_active
 from peerupgrade.cli.declare import command
 from peerupgrade.cli.options.common import NO_REASON, By, NotedReason, Reason, author, flag, option
 from peerupgrade.cli.options.duration import DURATION
@@ -404,16 +405,31 @@ async def change(
 
 
 @command("upgrade status", responds="upgrade")
-async def status(*, wait: _Wait = False, timeout: _Timeout = None, target: Target = DEFAULT) -> int:
+async def status(
+    *,
+    wait: _Wait = False,
+    until_active: Annotated[
+        str | None,
+        option("Wait until this change or version is active on all nodes.", metavar="CHANGE"),
+    ] = None,
+    timeout: _Timeout = None,
+    target: Target = DEFAULT,
+) -> int:
     """Show the progress of the rollout and the current step of each node.
 
     With --wait the command follows the rollout or task that is running or has ended last. The exit
     code is 0 if that succeeds, and 5 if it pauses, is aborted or rolled back, leaves out every
     node, or outlasts --timeout, and if a migration of the upgrade fails.
 
+    If a platform such as Kubernetes deploys, there is no rollout, so use --until-active. The exit
+    code is 0 once every node has opened the gate, and 5 if --timeout is over first.
+
     Examples:
         peerupgrade upgrade status
+        peerupgrade upgrade status --until-active cents --timeout 20m
     """
+    if until_active is not None:
+        return await wait_until_active(target, until_active, timeout)
     client = connect(target)
     upgrade = await client.upgrade()
     if wait or timeout is not None:

@@ -15,7 +15,7 @@ from peerupgrade.errors import ConfigError
 async def is_same_version(client: Client, one: str, other: str) -> bool:
     """True if both are spellings or builds of one version."""
     return one == other or (
-        await _is_at_least(client, one, other) and await _is_at_least(client, other, one)
+        await is_at_least(client, one, other) and await is_at_least(client, other, one)
     )
 
 
@@ -26,10 +26,11 @@ async def is_same_build(client: Client, one: str, other: str) -> bool:
 
 async def is_newer(client: Client, one: str, other: str) -> bool:
     """True if `one` is newer than `other`."""
-    return await _is_at_least(client, one, other) and not await _is_at_least(client, other, one)
+    return await is_at_least(client, one, other) and not await is_at_least(client, other, one)
 
 
-async def _is_at_least(client: Client, one: str, other: str) -> bool:
+async def is_at_least(client: Client, one: str, other: str) -> bool:
+    """True if `one` is the same version as `other`, or a newer one."""
     received = client.received  # --json prints the latest response, which must not be this one
     try:
         await client.can_deploy(version=one, lowest_supported=other)
