@@ -91,7 +91,7 @@ def typed(page):
     ]
 
 
-_WITH_OWN_TRIAL = ("start-celery", "start-hosts")
+_WITH_OWN_TRIAL = ("start-celery", "start-hosts", "start-kubernetes")
 COMMANDED = [
     page
     for page in PAGES

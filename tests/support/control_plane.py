@@ -12,7 +12,7 @@ from tests.support.certificates import write_certificate
 from tests.support.programs import program
 from tests.support.waiting import eventually
 
-_CONTROLLERS = "statefulset,disruption,endpointslice,serviceaccount"
+_CONTROLLERS = "statefulset,deployment,replicaset,disruption,endpointslice,serviceaccount"
 
 
 class ControlPlane:

@@ -107,7 +107,7 @@ class Kubelet:
         self.answers.update(answer or "failed" for answer in answers or [None])
 
 
-class _Binding(Binding):
+class PodBinding(Binding):
     """The API server answers with a status, which lightkube reads as a binding."""
 
     target: ObjectReference | None = None
@@ -131,7 +131,7 @@ class _RunningPod:
         machine = f"machine-{self._pod.metadata.uid}"
         await self._api.create(Node(metadata=ObjectMeta(name=machine)))
         target = ObjectReference(kind="Node", name=machine)
-        await self._api.create(_Binding(metadata=ObjectMeta(name=self._name), target=target))
+        await self._api.create(PodBinding(metadata=ObjectMeta(name=self._name), target=target))
         await self._start_agent()
         await eventually(self._may_start, interval_s=_POLL_S)
         if not self._ends:

@@ -85,7 +85,7 @@ HEADINGS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
         "reference": ("look-it-up",),
     },
     "kubernetes": {
-        "": ("how-the-program-learns-the-acting-version",),
+        "": ("how-the-program-learns-the-acting-version", "programs-in-a-deployment"),
         "upgrade": ("what-happens-to-a-pod",),
         "if-a-pod-does-not-come-back": ("roll-back",),
     },

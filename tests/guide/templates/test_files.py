@@ -154,7 +154,9 @@ def test_the_packed_chart_is_the_chart(tmp_path):
     assert helm.render(chart=packed) == helm.render()
 
 
-@pytest.mark.parametrize("name", ["Dockerfile", "compose.yaml", "kubernetes.yaml"])
+@pytest.mark.parametrize(
+    "name", ["Dockerfile", "compose.yaml", "deployment.yaml", "kubernetes.yaml"]
+)
 def test_every_variable_is_a_setting(name):
     used = set(re.findall(r"\bPEERUPGRADE_([A-Z_]+)\b", (DEPLOY / name).read_text()))
     assert used - {"ACTING"} <= {setting.upper() for setting in DECLARED}
