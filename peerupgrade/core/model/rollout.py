@@ -154,8 +154,13 @@ class TurnProgress(Struct, frozen=True):
 
     @property
     def needs_second_turn(self) -> bool:
-        """True if the node went back without preparing, and the release has not come up (R76)."""
-        return self.skipped_prepare and self.is_restoring and self.state is TurnState.DRAINED
+        """True if the node went back unprepared, and the release has not come up (R76).
+
+        Its prepare step was skipped, or has failed.
+        """
+        has_failed = self.is_unprepared and self.step is not TurnStep.UNDRAIN
+        is_unprepared = self.skipped_prepare or has_failed
+        return is_unprepared and self.is_restoring and self.state is TurnState.DRAINED
 
     def is_partly_installed(self, installed: Version) -> bool:
         """True if the install step has not succeeded, and no complete release is installed."""

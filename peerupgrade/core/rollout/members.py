@@ -254,6 +254,11 @@ def needs_turn(record: FormedRecord, rollout: Rollout, member: Member) -> bool:
 def needs_second_turn(rollout: Rollout, member: Member) -> bool:
     """True if a member was rolled back without preparing, and has not come up since (R76)."""
     progress = member.turn_progress
+    # After a failed prepare step, the turn was ended only to let other members go back first. The
+    # next one stays open if it fails, so that an operator can retry it. A rollout that goes on
+    # beside the member would end that turn, too, and so repeat it for ever.
+    if progress is not None and not (progress.skipped_prepare or rollout.takes_all_back):
+        return False
     # The files of the release may be gone. A second turn runs the prepare step to get them back.
     # mutant: R76 second
     return progress is not None and progress.needs_second_turn and _began_during(rollout, progress)

@@ -156,6 +156,10 @@ def test_why_names_the_failed_prepare_step_behind_a_release_that_does_not_come_u
     assert story.serve(OLD)
 
 
+def test_a_host_that_has_given_way_with_a_failed_prepare_step_gets_another_turn():
+    Hearsay(child(40270072, "hearsay"), Coverage()).play()
+
+
 def test_a_skipped_host_keeps_its_release_and_is_not_named():
     story = Story()
     story.fail_to_prepare()
