@@ -23,7 +23,7 @@ _NAME = r"(?:IF\s+(?:NOT\s+)?EXISTS\s+)?(?:ONLY\s+)?([\w.]+)"
 _KIND = (
     r"(?:TABLE|(?:MATERIALIZED\s+)?VIEW|INDEX(?:\s+CONCURRENTLY)?|TRIGGER|FUNCTION|TYPE|SEQUENCE)"
 )
-_DROP = re.compile(rf"\bDROP\s+{_KIND}\s+{_NAME}((?:\s*,\s*[\w.]+)*)", re.IGNORECASE)
+_DROP = re.compile(rf"\bDROP\s+({_KIND})\s+{_NAME}((?:\s*,\s*[\w.]+)*)", re.IGNORECASE)
 _CREATE = re.compile(
     rf"\bCREATE\s+(?:OR\s+REPLACE\s+|UNIQUE\s+)?({_KIND})\s+{_NAME}", re.IGNORECASE
 )
@@ -68,6 +68,8 @@ class Footprint:
 
     Attributes:
         renamed: What is removed only in that it gets another name.
+        dropped: The tables and columns whose values it drops, by the names that they had before it.
+            Something else may have such a name afterwards.
         released: The columns that it passes to `remove_column`.
         words: The words in the strings of the revision, in lower case.
         declared_words: Those in its classes and assignments outside of functions, such as models.
@@ -85,6 +87,7 @@ class Footprint:
     added: set[Name] = field(default_factory=set)
     altered: set[Name] = field(default_factory=set)
     renamed: set[Name] = field(default_factory=set)
+    dropped: set[Name] = field(default_factory=set)
     released: set[Name] = field(default_factory=set)
     words: set[str] = field(default_factory=set)
     declared_words: set[str] = field(default_factory=set)
@@ -129,6 +132,7 @@ class _Reader:
     def __init__(self, tree: ast.Module, variables: dict[str, Any]) -> None:
         self.footprint = found = Footprint()
         self._values: dict[str, Any] = {}
+        self._former_names: dict[Name, Name] = {}
         self._texts: dict[str, object] = {}  # probable values, too uncertain to take a name from
         for statement in tree.body:
             if isinstance(statement, ast.ClassDef | ast.Assign | ast.AnnAssign):
@@ -155,7 +159,7 @@ class _Reader:
         if "globals" in found.variables:  # Alembic's template `multidb` calls its functions so
             self._read_breaking(name for name in self._functions if name.startswith("upgrade_"))
         found.released = {name for name in found.released if UNKNOWN not in str(name)}
-        for names in (found.removed, found.added, found.altered):
+        for names in (found.removed, found.dropped, found.added, found.altered):
             unknown = {name for name in names if UNKNOWN in str(name)}
             found.is_complete &= not unknown
             names.difference_update(unknown)
@@ -352,13 +356,13 @@ class _Reader:
             case "create_table":
                 found.added.add(table)
             case "drop_table":
-                found.removed.add(table)
+                self._drop(table)
             case "rename_table":
                 self._rename(table, Name.of(second, "", schema))
             case "add_column":
                 found.added.add(column)
             case "drop_column":
-                found.removed.add(column)
+                self._drop(column)
             case "alter_column" if given.get("new_column_name"):
                 self._rename(column, Name.of(first, given["new_column_name"], schema))
             case "alter_column" if "comment" not in given or given.keys() & {
@@ -370,7 +374,12 @@ class _Reader:
             case _:
                 pass
 
+    def _drop(self, name: Name) -> None:
+        self.footprint.removed.add(name)
+        self.footprint.dropped.add(self._former_names.pop(name, name))
+
     def _rename(self, old: Name, new: Name) -> None:
+        self._former_names[new] = self._former_names.pop(old, old)
         self.footprint.removed.add(old)
         self.footprint.renamed.add(old)
         self.footprint.added.add(new)
@@ -380,15 +389,24 @@ class _Reader:
         found.is_complete &= sql != UNKNOWN
         sql = sql_texts.without_texts(sql)
         found.sql_words |= _words(sql)
-        for first, others in _DROP.findall(sql):
-            found.removed.update(map(Name.of, re.findall(r"[\w.]+", f"{first} {others}")))
         for kind, name in _CREATE.findall(sql):
             found.has_trigger |= kind.upper() == "TRIGGER"
             if name.upper() != "ON":  # an index need not have a name
                 found.added.add(Name.of(name))
-        for verb, name, new in _actions(sql):
+        for statement in sql.split(";"):  # in their order, because one may drop what was renamed
+            self._change_names(statement)
+
+    def _change_names(self, statement: str) -> None:
+        found = self.footprint
+        for kind, first, others in _DROP.findall(statement):
+            remove = self._drop if kind.upper() == "TABLE" else found.removed.add
+            for name in re.findall(r"[\w.]+", f"{first} {others}"):
+                remove(Name.of(name))
+        for verb, name, new in _actions(statement):
             if verb == "RENAME":
                 self._rename(name, new)
+            elif verb == "DROP" and name.column:
+                self._drop(name)
             else:
                 {"ADD": found.added, "DROP": found.removed, "ALTER": found.altered}[verb].add(name)
 

@@ -41,7 +41,7 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
     footprint = cache(footprint_of)
     for script in pending:
         (release, phase), own = label(script), footprint(script)
-        if not (names := own.lost - own.renamed if phase == CONTRACT else own.released):
+        if not (names := _given_up(own) if phase == CONTRACT else own.released):
             continue
         deploy = {
             one.revision: footprint(one)
@@ -66,6 +66,13 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
                     f" sql`); if no such write matters, write {waiver('lossy', name)} at the top"
                     f" of revision {script.revision}",
                 )
+
+
+def _given_up(contraction: Footprint) -> set[Name]:
+    """Return what a contraction removes, even if a copy then takes its name."""
+    # One that copies the values itself, as when it rebuilds a table, gets the latest ones.
+    replaced = {name for name in contraction.dropped if not _copies(contraction, name)}
+    return (contraction.lost - contraction.renamed) | replaced
 
 
 def _syncs(revision: Footprint, name: Name) -> bool:

@@ -77,8 +77,8 @@ def kept_in(place, sql):
 
 @pytest.fixture
 def is_refused(tmp_path):
-    def check(*expansions):
-        drop = "def upgrade(): op.drop_column('account', 'euros')"
+    def check(*expansions, contraction="op.drop_column('account', 'euros')"):
+        drop = f"def upgrade(): {contraction}"
         (tmp_path / "versions").mkdir()
         for number, source in enumerate([*expansions, drop]):
             phase = "contract" if source is drop else "expand"
@@ -88,7 +88,7 @@ def is_refused(tmp_path):
         try:
             copies.check(scripts, list(scripts.walk_revisions()))
         except ConfigError as refusal:
-            return "copies account.euros" in str(refusal)
+            return "copies account" in str(refusal)
         return False
 
     return check
@@ -125,3 +125,41 @@ def test_the_names_in_a_statement_may_come_from_a_loop(is_refused):
                 query = dedent("UPDATE {0} SET fax = {column}").format(table, column="euros")
                 op.execute(query)
     """)
+
+
+@pytest.mark.parametrize(
+    ("steps", "loses_values"),
+    [
+        (["ALTER TABLE account DROP euros", "ALTER TABLE account RENAME fax TO euros"], True),
+        (["ALTER TABLE account DROP euros", "ALTER TABLE account ADD euros text"], True),
+        (["ALTER TABLE account RENAME euros TO old", "ALTER TABLE account DROP old"], True),
+        (["DROP TABLE account", "ALTER TABLE other RENAME TO account"], True),
+        (
+            [
+                "ALTER TABLE account RENAME TO old",
+                "ALTER TABLE other RENAME TO account",
+                "DROP TABLE old",
+            ],
+            True,
+        ),
+        (["ALTER TABLE account RENAME euros TO old"], False),
+        (
+            [
+                "CREATE TABLE rebuilt AS SELECT * FROM account",
+                "DROP TABLE account",
+                "ALTER TABLE rebuilt RENAME TO account",
+            ],
+            False,
+        ),
+    ],
+)
+@pytest.mark.parametrize("separator", ["'); op.execute('", "; "], ids=["calls", "one call"])
+def test_a_drop_counts_even_if_its_name_is_used_again(is_refused, steps, loses_values, separator):
+    copy = kept_in(PLACES["call"], "INSERT INTO other SELECT euros FROM account")
+    assert is_refused(copy, contraction=f"op.execute('{separator.join(steps)}')") == loses_values
+
+
+def test_a_copy_that_takes_the_name_of_its_original_is_refused(is_refused):
+    rename = "op.alter_column('account', 'fax', new_column_name='euros')"
+    contraction = f"op.drop_column('account', 'euros'); {rename}"
+    assert is_refused(kept_in(PLACES["call"], COPIES[0]), contraction=contraction)
