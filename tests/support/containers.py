@@ -113,6 +113,10 @@ class _Pod:
         self._sidecars = [_Container(self, one) for one in pod.spec.initContainers or ()]
         self._programs = [_Container(self, one) for one in pod.spec.containers]
 
+    @property
+    def _is_initialized(self):
+        return all(one.has_started for one in self._sidecars)
+
     def localized(self, text):
         """Replace the addresses and paths of a pod by those of this machine."""
         text = re.sub(
@@ -131,8 +135,7 @@ class _Pod:
         async with asyncio.TaskGroup() as group:
             running, reported = {}, None
             while not self.machines.pods[self.name].metadata.deletionTimestamp:
-                may_start = all(one.has_started for one in self._sidecars)
-                for one in self._sidecars + (self._programs if may_start else []):
+                for one in self._sidecars + (self._programs if self._is_initialized else []):
                     if one not in running:
                         running[one] = group.create_task(one.keep_running())
                 if reported != (status := self._status()):
@@ -149,7 +152,10 @@ class _Pod:
         return {
             "phase": "Running",
             "podIP": self._address,
-            "conditions": [{"type": "Ready", "status": str(is_ready)}],
+            "conditions": [
+                {"type": "Initialized", "status": str(self._is_initialized)},
+                {"type": "Ready", "status": str(is_ready)},
+            ],
             "initContainerStatuses": [one.status() for one in self._sidecars],
             "containerStatuses": [one.status() for one in self._programs],
         }
@@ -169,6 +175,7 @@ class _Container:
         return {
             "name": self._spec.name,
             "image": self._spec.image,
+            "started": self.has_started,
             "ready": self.is_ready,
             "restartCount": self._restarts,
             "state": state if self._waiting else {"waiting": None, "running": {}},
