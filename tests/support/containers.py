@@ -15,6 +15,7 @@ import random
 import re
 import signal
 import subprocess
+import time
 from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,6 +33,7 @@ from tests.support.kubelet import PodBinding
 
 _POLL_S = 0.3
 _BACK_OFF_S = 5
+_PROXY_LAG_S = 2  # a real proxy also learns late that a pod ends, which is why pods need preStop
 
 
 @dataclass(frozen=True)
@@ -60,7 +62,7 @@ class Machines:
         self.logs.mkdir()
         self.ports = defaultdict(free_port)  # (pod name, port in the pod) -> port on loopback
         self.addresses = (f"198.18.{one // 250}.{one % 250 + 1}" for one in itertools.count())
-        self._endpoints = []
+        self._endpoints = {}  # port on loopback -> when it was last listed as ready
 
     @contextlib.asynccontextmanager
     async def running(self, port):
@@ -81,17 +83,23 @@ class Machines:
                 self.pods = {pod.metadata.name: pod async for pod in self.api.list(Pod)}
                 for name in self.pods.keys() - known.keys():
                     group.create_task(_Pod(self, self.pods[name]).live())
-                self._endpoints = [
-                    self.ports[endpoint.targetRef.name, found.ports[0].port]
+                now_s = time.monotonic()
+                ready = {
+                    self.ports[endpoint.targetRef.name, found.ports[0].port]: now_s
                     async for found in self.api.list(EndpointSlice)
                     for endpoint in found.endpoints or ()
                     if endpoint.conditions.ready and endpoint.targetRef
-                ]
+                }
+                self._endpoints = {
+                    port: seen_s
+                    for port, seen_s in (self._endpoints | ready).items()
+                    if now_s < seen_s + _PROXY_LAG_S
+                }
                 await asyncio.sleep(_POLL_S)
 
     async def _forward(self, from_client, to_client):
         with contextlib.closing(to_client), contextlib.suppress(OSError, IndexError):
-            port = random.choice(self._endpoints)
+            port = random.choice(list(self._endpoints))
             from_pod, to_pod = await asyncio.open_connection("127.0.0.1", port)
             await asyncio.gather(_copy(from_client, to_pod), _copy(from_pod, to_client))
 
