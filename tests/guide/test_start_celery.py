@@ -118,7 +118,7 @@ def edited(file, old, new):
     """Change the lines of a template that have `old`, all of which must be marked."""
     lines = [line for line in file.read_text().splitlines() if old in line]
     assert lines
-    assert all("# EDIT" in line for line in lines)
+    assert all("# CHANGE" in line for line in lines)
     file.write_text(file.read_text().replace(old, new))
 
 

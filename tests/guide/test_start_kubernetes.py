@@ -6,7 +6,6 @@ templates that it prints, and from the variables of the Dockerfile.
 
 import asyncio
 import os
-import re
 import shutil
 import sys
 from collections import Counter
@@ -100,7 +99,7 @@ def edit(file, old, new):
     """Change the lines of a template that have `old`, all of which must be marked."""
     lines = [line for line in file.read_text().splitlines() if old in line]
     assert lines
-    assert all(re.search(r"# (CHANGE|EDIT)", line) for line in lines)
+    assert all("# CHANGE" in line for line in lines)
     file.write_text(file.read_text().replace(old, new))
 
 

@@ -1,10 +1,10 @@
-# The node of each process of your application. Change only the lines that are marked with EDIT.
+# The node of each process of your application. Change only the lines marked CHANGE.
 import os
 
 import peerupgrade
 
-CLUSTER = "shop"  # EDIT: the name of your application
-CHANGES: list[str] = []  # EDIT: append a name for each change that needs a gate
+CLUSTER = "shop"  # CHANGE: the name of your application
+CHANGES: list[str] = []  # CHANGE: append a name for each change that needs a gate
 
 # The image of peerupgrade sets these for an agent. This node opens no port, and never returns.
 os.environ.pop("PEERUPGRADE_LISTEN", None)
@@ -14,5 +14,5 @@ os.environ.pop("PEERUPGRADE_ON_STOP", None)
 settings = peerupgrade.Settings.from_env(cluster=CLUSTER, ephemeral=True, changes=CHANGES)
 node = peerupgrade.Node(settings)
 
-# from peerupgrade.integrations.django import node_middleware  # EDIT: uncomment for Django
-# middleware = node_middleware(node, unguarded={"/health"})  # EDIT: the same, and name your probes
+# from peerupgrade.integrations.django import node_middleware  # CHANGE: uncomment for Django
+# middleware = node_middleware(node, unguarded={"/health"})  # CHANGE: the same, with your probes
