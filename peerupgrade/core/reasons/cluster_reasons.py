@@ -87,7 +87,9 @@ def bake_time(record: ClusterRecord, version: Version, bake: Bake | None, now_ms
     else:
         since_ms, ways = bake.began_at_ms, (wait(), run(Act.END_BAKE).to("activate it now"))
         left_s = max(0, -(-(bake.ends_at_ms - now_ms) // 1000))
-        evidence = f"{version} becomes active in {left_s} s; until then, {record.acting} can return"
+        evidence = (
+            f"{version} becomes active in {left_s} s; until then, you can deploy the old release"
+        )
     setback = upgrade.setback if upgrade is not None else None
     if setback is None:
         return Blocker(bake_time.code, "", since_ms, evidence, ways)
