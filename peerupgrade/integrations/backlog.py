@@ -238,7 +238,8 @@ class Backlog:
             return len(keys), f"if they are lost, call Backlog.give_up(before={version!r})"
         unless = "unless its queue still has it" if self._queues else "even if it still waits"
         lost = f"a job counts as lost {self._ttl_s:g} s after it was due or has failed"
-        return len(keys), f"{lost}, {unless}"
+        skip = f"peerupgrade data skip-migration {version} {DRAIN}{self._name}"
+        return len(keys), f"{lost}, {unless}; if you know that they are lost, run: {skip}"
 
     async def _count_queued(self, version: str) -> tuple[int, str]:
         """Return the number of older jobs in the watched queues, and a note for operators."""

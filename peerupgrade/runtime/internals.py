@@ -17,6 +17,7 @@ from peerupgrade.core.messages.inputs import (
     InstalledChanged,
 )
 from peerupgrade.core.model.hooks import HookPhase
+from peerupgrade.core.model.versions import Version
 from peerupgrade.runtime.life.connected_node import ConnectedNode
 from peerupgrade.runtime.life.declaration import Declaration
 from peerupgrade.runtime.life.mode import Mode
@@ -51,6 +52,11 @@ class Internals:
     def served(self) -> Listening | None:
         """The node's HTTP server; None until it listens."""
         return self.process.lifetime.served
+
+    @property
+    def installed(self) -> Version:
+        """The release that the node was made with, which is known in a forked child, too."""
+        return self._declared.config.installed
 
     @property
     def connected(self) -> ConnectedNode:

@@ -305,6 +305,19 @@ async def test_a_worker_whose_lease_has_ended_leaves_its_tasks_to_others(
     assert {len(shop.lines(number)) for number in range(20)} == {1}
 
 
+@pytest.mark.parametrize("pool", ["prefork", pytest.param("threads", marks=trial)])
+async def test_an_old_worker_that_starts_without_the_store_leaves_newer_tasks_to_others(shop, pool):
+    app = await shop.sender("2", store=shop.direct)
+    shop.link.refuse()
+    old = await shop.worker(f"-P {pool}", installed="1")
+    await send(app, "look", "newer")
+    await until(lambda: "is put back: it was sent under 2" in old.text() or shop.lines("newer"))
+    assert shop.lines("newer") == []
+    await shop.worker(f"-P {pool}", store=shop.direct)
+    await shop.seen("newer")
+    assert len(shop.lines("newer")) == 1
+
+
 @trial
 @pytest.mark.parametrize("outage", ["refuse", "hold"])
 async def test_tasks_are_sent_and_done_without_the_store(shop, outage, caplog):

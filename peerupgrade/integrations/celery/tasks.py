@@ -23,7 +23,8 @@ from weakref import WeakValueDictionary
 from celery import Task, signals, states
 from celery.exceptions import Ignore, Reject, TimeLimitExceeded
 
-from peerupgrade.errors import PeerUpgradeError
+from peerupgrade.core.data.open_jobs import is_newer_job
+from peerupgrade.errors import PeerUpgradeError, UnavailableError
 from peerupgrade.integrations.backlog import KEY, VERSION
 from peerupgrade.integrations.celery.records import Records
 from peerupgrade.runtime.node import Node, internals_of
@@ -132,6 +133,7 @@ class Tasks:
         run = _Run(task, request, _own_headers({**vars(request), **(request.headers or {})}))
         _current.set(run)
         try:
+            self._check_not_too_new(run.headers.get(VERSION, ""))
             run.guard.enter_context(self._node.guard_sync(f"task {task.name}"))
         except PeerUpgradeError as error:
             _log.warning("The task %s[%s] is put back: %s", task.name, request.id, error)
@@ -140,6 +142,22 @@ class Tasks:
                 raise Reject(str(error), requeue=True) from None
             task.signature_from_request().apply_async()
             raise Ignore from None
+
+    def _check_not_too_new(self, sent_under: str) -> None:
+        """Raise `UnavailableError` if a task shows that this worker has missed a raise.
+
+        An ephemeral node serves without the store, and so cannot learn that it would be refused.
+        A node that has the store does run such a task: that is left over from a downgrade.
+        """
+        internals = internals_of(self._node)
+        process, installed = internals.process, internals.installed
+        state = process.gate_state()
+        is_cut_off = state.acting is None or process.lifetime.guards.now_s() >= state.lease_until_s
+        if is_cut_off and is_newer_job(self._node.scheme.text, sent_under, installed):
+            raise UnavailableError(
+                f"it was sent under {sent_under}, this worker has only {installed}, and the"
+                " store does not answer"
+            )
 
     def _end(self, task: Task, state: str | None, retval: object, **_: Any) -> None:
         run = _current.get()
