@@ -23,7 +23,7 @@ async def read_remarks(view: NodeView, report: ClusterReport) -> Why:
     missed = await view.missed_migrations(report)
     warnings = [Finding("warning", *missed_warning(migration)) for migration in missed]
     if report.live and report.snapshot is not None and possible_backlogs(report.snapshot):
-        jobs = await view.shared_data.endangered_jobs(report.snapshot)
+        jobs = await view.shared_data.endangered_jobs(report.snapshot, report.liveness)
         warnings += [Finding("warning", "jobs", one.evidence, one.remedy) for one in jobs]
     return Why(
         refused_notifications=tuple(await view.refused_notifications()), warnings=tuple(warnings)

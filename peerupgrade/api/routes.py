@@ -627,7 +627,12 @@ class Handlers:
         )
         unknown = await self._unknown_release(snapshot, command.version)
         data, has_backlogs = self._view.shared_data, possible_backlogs(snapshot)
-        jobs = tuple(await data.open_jobs(snapshot, command.version)) if has_backlogs else ()
+        found = (
+            await data.open_jobs(snapshot, command.version, report.liveness) if has_backlogs else ()
+        )
+        jobs = tuple(
+            one if request.job_keys else msgspec.structs.replace(one, keys=()) for one in found
+        )
         warnings = (*unknown, *plan.warnings, *(one.warning for one in jobs))
         plan = msgspec.structs.replace(plan, warnings=warnings, open_jobs=jobs)
         conversions = []

@@ -48,9 +48,9 @@ class Backlog:
         node: A node that has not started.
         name: The name of the collection of shared data in which the jobs are recorded.
         ttl_s: Seconds after which a job counts as lost, so that upgrades stop waiting for it. The
-            time is counted from when the job is due, or has failed. A job that is still in a queue
-            given to `watch` never counts as lost. With 0 there is no limit, and the upgrade waits
-            for a lost job until `give_up` is called.
+            time is counted from when the job is due, or has failed. An upgrade still waits for a
+            job that is in a queue given to `watch`, but a downgrade neither counts nor awaits it.
+            With 0 there is no limit, and both wait for a lost job until `give_up` is called.
     """
 
     def __init__(self, node: Node, name: str = "jobs", *, ttl_s: float = _DAY_S) -> None:

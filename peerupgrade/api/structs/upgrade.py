@@ -393,7 +393,10 @@ class OpenJobs(Response, frozen=True, kw_only=True):
         schedules: The number of tasks with repeated schedules, which keep sending such jobs.
         is_complete: Whether the whole backlog was read. Otherwise there may be more.
         evidence: The same as a sentence.
-        warning: That sentence with its remedies, as it appears among the plan's warnings.
+        keys: An identifier of each job, if `job_keys` was given.
+        has_workers: Whether a member with a newer release answers, and has this backlog.
+        risk: What the lower acting version may do to a job even on such a member, or empty.
+        warning: The evidence with its remedies, as it appears among the plan's warnings.
     """
 
     backlog: str = ""
@@ -401,6 +404,9 @@ class OpenJobs(Response, frozen=True, kw_only=True):
     schedules: int = 0
     is_complete: bool = False
     evidence: str = ""
+    keys: tuple[str, ...] = ()
+    has_workers: bool = False
+    risk: str = ""
     warning: str = ""
 
 

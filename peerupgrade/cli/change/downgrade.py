@@ -100,7 +100,7 @@ async def start(
     reason: Reason = "",
     wait: Annotated[bool, flag("Wait until every node operates at it.")] = False,
     wait_for_jobs: Annotated[
-        bool, flag("Like --wait, and then wait until no queued job has a newer version.")
+        bool, flag("Like --wait, but also wait until the queued jobs of newer versions have ended.")
     ] = False,
     convert_back: ConvertBack = False,
     by: By = None,
@@ -119,7 +119,9 @@ async def start(
     names the fields that were really lost once it has waited.
 
     The command warns of the open jobs of newer versions that a `Backlog` has recorded. With
-    --wait-for-jobs, it ends only once they are done, so keep the newer workers running.
+    --wait-for-jobs, it waits until they have ended, so keep the newer workers running. If the lower
+    version could harm their writes to shared data, it first waits for the jobs that are open now,
+    and lowers the version only then. It exits with 5 if no newer worker is left.
 
     With --wait the exit code is 0 once every node operates at the version, and its release may
     serve. It is 5 if the master has refused the downgrade, or if the conversion was aborted or
@@ -142,11 +144,20 @@ async def start(
     elif await has_gone_back(client, cluster, version):
         return await _repeat(client, cluster, target, wait=wait, for_jobs=wait_for_jobs)
     else:
+        if wait_for_jobs and (
+            failure := await open_jobs.early_wait_failure(
+                client, version, convert_back=convert_back
+            )
+        ):
+            await client.cluster()  # --json prints the latest response
+            target.print_outcome(client, failure)
+            return ExitCode.NOT_SETTLED
         if convert_back and not target.as_json:
             untried = await previews.plan_downgrade(client, version=version, convert_back=True)
             _print_conversions(
                 await previews.try_back_conversions(client, untried, previews.BRIEF_S)
             )
+        await open_jobs.warn_of_harm(client, version, convert_back=convert_back)
         requested = await client.start_downgrade(
             version=version, by=author(by), reason=reason, convert_back=convert_back
         )

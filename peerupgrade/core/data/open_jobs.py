@@ -6,6 +6,9 @@ is needed most when no member is left, and older releases of peerupgrade announc
 cases a collection counts as a backlog if its format, keys and values are all those of one.
 
 Open jobs never forbid a downgrade, because an incident cannot wait for a job that is due next week.
+
+A job behaves as the acting version, not as the one that it was sent under. So lowering that version
+can harm a job even on a newer worker, if the job writes to a collection that has a newer format.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from msgspec import Struct
 
 from peerupgrade.base.wording.sentences import counted
 from peerupgrade.core.data.progress import format_version
+from peerupgrade.core.model.names import names_in_prose
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.versions import Version
 
@@ -31,6 +35,13 @@ class OpenJobs(Struct, frozen=True):
     Attributes:
         schedules: The number of tasks with repeated schedules, which keep sending such jobs.
         is_complete: Whether every record was read. Otherwise there may be more.
+        keys: The keys of the jobs' records, without the names of the jobs.
+        has_workers: Whether a member with a newer release answers, and has this backlog. It may
+            only send jobs, which nobody else can tell.
+        has_older_workers: The same for the members without a newer release.
+        unwritable: The collections that have no format of `version`.
+        downgraded: The collections whose writes go through a `downgrade` at `version`.
+        converts_back: Whether the advised downgrade must convert records back.
     """
 
     backlog: str
@@ -38,6 +49,12 @@ class OpenJobs(Struct, frozen=True):
     jobs: int = 0
     schedules: int = 0
     is_complete: bool = True
+    keys: tuple[str, ...] = ()
+    has_workers: bool = True
+    has_older_workers: bool = False
+    unwritable: tuple[str, ...] = ()
+    downgraded: tuple[str, ...] = ()
+    converts_back: bool = False
 
     @property
     def evidence(self) -> str:
@@ -54,14 +71,33 @@ class OpenJobs(Struct, frozen=True):
         )
 
     @property
+    def risk(self) -> str:
+        """What the lower acting version does to a job on a newer worker; "" if nothing is known."""
+        harms = (
+            (self.unwritable, "fails if it writes to {}"),
+            (self.downgraded, "loses new fields, uncounted, if it writes to {}"),
+        )
+        found = [text.format(names_in_prose([*map(repr, names)])) for names, text in harms if names]
+        lowered = f"job that runs while the cluster acts at {self.version}"
+        return f"a {lowered} {', and '.join(found)}" if found else ""
+
+    @property
     def remedy(self) -> str:
         """The second half of the warning."""
+        give_up = f"from its queue, and call Backlog.give_up(after={self.version.text!r})"
+        if not self.has_workers:
+            return (
+                "no newer worker is left to run them. Start one, and stop any older workers. Or"
+                f" save the arguments of each job, delete it {give_up}"
+            )
+        first = "stop the older workers, which may take them. Then, " * self.has_older_workers
+        options = "--convert-back --wait-for-jobs" if self.converts_back else "--wait-for-jobs"
+        risk = f" Even on a newer worker, {self.risk}." if self.risk else ""
         later = "a repeated schedule, or a job" if self.schedules else "a job"
         return (
-            "before you replace the newer workers, let them finish: peerupgrade downgrade start"
-            f" {self.version} --wait-for-jobs. Cancel {later} that is due much later, and send it"
-            " again after the downgrade. Delete a job that no worker can finish from its queue,"
-            f" and call Backlog.give_up(after={self.version.text!r})"
+            f"{first}before you replace the newer workers, let them finish: peerupgrade downgrade"
+            f" start {self.version} {options}.{risk} Cancel {later} that is due much later, and"
+            f" send it again after the downgrade. Delete a job that no worker can finish {give_up}"
         )
 
     @property

@@ -14,7 +14,7 @@ from peerupgrade.core.model.names import names_in_prose, sort_naturally
 from peerupgrade.core.model.rollout import EndedRollout, Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.model.rules import Rule
-from peerupgrade.core.model.snapshot import Snapshot, is_formed
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.model.ways import ASK_WHY, exclude, in_words, start
 from peerupgrade.core.planning.forecast import forecast_rollout
@@ -110,6 +110,37 @@ def plan_downgrade(
     gives_up = rollback.version if rollback is not None else None
     plan = DowngradePlan(found, order, warnings, strategy=strategy, gives_up=gives_up)
     return _with_dead(plan, snapshot, liveness, lowers=command.version < record.acting)
+
+
+def with_prospects(jobs: OpenJobs, snapshot: FormedSnapshot, liveness: Liveness) -> OpenJobs:
+    """Add to a count of open jobs who may run them, and what the lower version does to them."""
+    version, acting, members = jobs.version, snapshot.record.acting, snapshot.members.values()
+    silent = liveness.names(Verdict.DOWN, Verdict.STOPPED, Verdict.CUT_OFF)
+    releases = {
+        member.installed
+        for member in members
+        if jobs.backlog in member.collections
+        and member.membership is MembershipState.SERVING
+        and not (member.id in silent or member.has_lease_ended(snapshot.now_ms))
+    }
+    unwritable, downgraded = set[str](), set[str]()
+    for member in members:
+        for name, formats in member.collections.items():
+            # Once the version is lowered, the record no longer says how high it has been.
+            if any(version < one and (one <= acting or acting <= version) for one in formats):
+                (unwritable if version < min(formats) else downgraded).add(name)
+    # Even if no newer record exists yet, the jobs may write one during the wait.
+    converts_back = bool(version < acting and (unwritable or downgraded)) and (
+        bool(obstacles(snapshot, version)) or not obstacles(snapshot, version, converts_back=True)
+    )
+    return replace(
+        jobs,
+        has_workers=any(release > version for release in releases),
+        has_older_workers=any(release <= version for release in releases),
+        unwritable=tuple(sorted(unwritable)),
+        downgraded=tuple(sorted(downgraded)),
+        converts_back=converts_back,
+    )
 
 
 def _unwritable(snapshot: Snapshot, version: Version) -> tuple[str, ...]:

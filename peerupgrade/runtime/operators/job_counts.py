@@ -59,8 +59,9 @@ async def _count(
             if is_job and is_newer(value):
                 newer.add(key)
         cursor = reply.cursor
-    schedules = sum(key.startswith(SCHEDULE) for key in newer)
-    return OpenJobs(name, version, len(newer) - schedules, schedules, is_complete=cursor == "0")
+    keys = tuple(key.partition(":")[0] for key in newer if not key.startswith(SCHEDULE))
+    schedules = len(newer) - len(keys)
+    return OpenJobs(name, version, len(keys), schedules, is_complete=cursor == "0", keys=keys)
 
 
 def _value(payload: bytes) -> str | None:

@@ -21,6 +21,7 @@ from peerupgrade.core.model.snapshot import Snapshot, is_formed
 from peerupgrade.core.model.stored import Stored
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.planning.back_conversions import PlannedBackConversion, plan_back_conversions
+from peerupgrade.core.planning.downgrade_plan import with_prospects
 from peerupgrade.core.refusals import unverified_error
 from peerupgrade.errors import PeerUpgradeError, RefusedError, UnavailableError
 from peerupgrade.runtime.collections import types
@@ -69,11 +70,16 @@ class SharedData:
             return replace(planned, no_sample=error.message)
         return replace(planned, rehearsal=tried)
 
-    async def open_jobs(self, snapshot: Snapshot, version: Version) -> list[OpenJobs]:
+    async def open_jobs(
+        self, snapshot: Snapshot, version: Version, liveness: Liveness
+    ) -> list[OpenJobs]:
         """Count the queued jobs that were sent under a newer version than `version`."""
-        return await count_open_jobs(self.store, snapshot, version) if is_formed(snapshot) else []
+        if not is_formed(snapshot):
+            return []
+        counts = await count_open_jobs(self.store, snapshot, version)
+        return [with_prospects(one, snapshot, liveness) for one in counts]
 
-    async def endangered_jobs(self, snapshot: Snapshot) -> list[OpenJobs]:
+    async def endangered_jobs(self, snapshot: Snapshot, liveness: Liveness) -> list[OpenJobs]:
         """Count the queued jobs that are newer than a release whose workers may soon take them."""
         if not is_formed(snapshot):
             return []
@@ -84,7 +90,7 @@ class SharedData:
         state = (record.epoch, record.downgrades)
         if is_final and state in self.without_newer_jobs:
             return []
-        found = await self.open_jobs(snapshot, version)
+        found = await self.open_jobs(snapshot, version, liveness)
         if is_final and not (found or snapshot.missing_partitions):
             self.without_newer_jobs.add(state)
         return found

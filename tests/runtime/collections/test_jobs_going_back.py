@@ -13,7 +13,7 @@ from peerupgrade.api.structs.base import NoParameters
 from peerupgrade.api.structs.requests import PlanDowngrade
 from peerupgrade.core.model.schemes import parse_version
 from peerupgrade.core.raising.downgrade import RequestDowngrade, obstacles
-from peerupgrade.integrations.backlog import Backlog
+from peerupgrade.integrations.backlog import VERSION, Backlog
 from peerupgrade.runtime.operators import job_counts
 from tests.runtime.collections.conftest import Cluster
 from tests.support.values import replace
@@ -194,3 +194,53 @@ async def test_the_warning_ends_with_deleted_schedules_and_lost_jobs(shop):
     assert "1 open job of" in await warnings()
     assert await shop.backlog.give_up(after="1.0") == 1
     assert not await warnings()
+
+
+async def with_invoices(shop):
+    """Install a release with a new collection, and return that collection."""
+    made = []
+
+    def also(node):
+        made.append(node.collection("invoices"))
+        made[0].format("2.0")
+
+    await shop.install("2.0", also=also)
+    return made[0]
+
+
+async def test_open_jobs_finish_before_the_lower_version_can_harm_them(shop):
+    invoices = await with_invoices(shop)
+    early = await shop.backlog.add("2.0")
+    advice = (await shop.plan()).warnings[-1].partition("peerupgrade ")[2].partition(". ")[0]
+    assert advice == "downgrade start 1.0 --convert-back --wait-for-jobs"
+    waiting = await shop.begin(*advice.split())
+    async with asyncio.timeout(60):
+        assert b"fails if it writes to 'invoices'" in await waiting.stderr.readuntil(b"waiting: ")
+        late = await shop.backlog.add("2.0")  # it must not keep the version from falling
+        await shop.backlog.fail({**early, VERSION: "2.0"})  # a retry is still the same job
+        await invoices.put("first", 1)
+        await shop.backlog.remove(early)
+        told = await waiting.stderr.readuntil(b"waiting: the backlog")
+        assert b"warning: the backlog 'jobs' has 1 open job" in told
+        assert shop.node.status().record.acting == V1
+        await shop.backlog.remove(late)
+        assert b"does not know whether a job has succeeded" in (await waiting.communicate())[1]
+    assert waiting.returncode == 0
+
+
+async def test_nobody_waits_for_jobs_only_to_be_refused(shop):
+    await (await with_invoices(shop)).put("first", 1)
+    await shop.backlog.add("2.0")
+    code, _, err = await shop.run("downgrade", "start", "1.0", "--wait-for-jobs")
+    assert (code, "add --convert-back" in err) == (3, True)
+
+
+async def test_no_job_is_awaited_or_promised_without_a_newer_worker(shop):
+    await shop.install("2.0")
+    await shop.backlog.add("2.0")
+    await shop.go_back()
+    await shop.install("1.0")
+    assert "--wait-for-jobs" not in (await shop.plan()).warnings[-1]
+    async with asyncio.timeout(60):
+        code, _, err = await shop.run("downgrade", "start", "1.0", "--wait-for-jobs")
+    assert (code, "no newer worker is left" in err) == (5, True)
