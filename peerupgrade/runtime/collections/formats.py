@@ -246,6 +246,15 @@ class Formats:
         between = self._formats[self._index(older) + 1 : self._index(newer) + 1]
         return all(fmt.downgrade is not None for fmt in between)
 
+    def find_unreadable(self, document: StoredDocument) -> str:
+        """Describe why a document cannot be decoded in its own format; "" if it can."""
+        try:
+            self.decode_unconverted(document)
+        except Exception as error:  # noqa: BLE001 - codecs may raise anything
+            reason = f"format {document.format} cannot decode the result: {error_text(error)}"
+            return reason[:_ERROR_CHARS_MAX]
+        return ""
+
     def find_loss(self, newer: StoredDocument, older: StoredDocument) -> str:
         """Describe why converting `newer` back does not restore `older`; "" if it does."""
         try:

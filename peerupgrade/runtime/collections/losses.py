@@ -89,16 +89,27 @@ def convert_and_compare(
     return tuple(
         result
         if result.error or not formats.is_newer(document.format, target)
-        else replace(result, lost=lost_in_back_conversion(formats, document, result, target))
+        else examine_back_conversion(formats, document, result, target)
         for (_, document), result in zip(documents, results, strict=True)
     )
 
 
-def lost_in_back_conversion(
+def examine_back_conversion(
     formats: Formats, newer: StoredDocument, result: Conversion, target: str
-) -> tuple[str, ...]:
-    """Name the fields of `newer` that an upgrade cannot restore from its conversion to `target`."""
-    upgraded = formats.convert("", StoredDocument(target, 0, result.payload), newer.format)
+) -> Conversion:
+    """Return the conversion of `newer` to `target` with its lost fields, or as a failure.
+
+    It fails if `target` cannot decode the result, which would replace a readable document for good.
+    """
+    older = StoredDocument(target, 0, result.payload)
+    upgraded = formats.convert("", older, newer.format)
+    if upgraded.error and (error := formats.find_unreadable(older)):
+        return Conversion(result.key, newer.format, newer.stamp, error=error)
+    return replace(result, lost=_lost_fields(formats, newer, upgraded))
+
+
+def _lost_fields(formats: Formats, newer: StoredDocument, upgraded: Conversion) -> tuple[str, ...]:
+    """Name the fields of `newer` that an upgrade has not restored after its conversion back."""
     if upgraded.payload == newer.payload:
         return ()
     try:

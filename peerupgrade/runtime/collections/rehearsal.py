@@ -30,7 +30,7 @@ from peerupgrade.core.model.collections import CollectionView, merged
 from peerupgrade.core.model.versions import Version
 from peerupgrade.errors import UnavailableError
 from peerupgrade.runtime.collections.formats import Formats
-from peerupgrade.runtime.collections.losses import UpgradeLosses, lost_in_back_conversion
+from peerupgrade.runtime.collections.losses import UpgradeLosses, examine_back_conversion
 
 _PAGE_DOCUMENTS = 100
 _PART_S = 4.0
@@ -130,9 +130,10 @@ def _try_document(
     rehearsal.codec_s += time.perf_counter() - began_s
     error = converted.error
     if not error and formats.is_newer(document.format, rehearsal.target):
-        rehearsal.converted += 1
-        lost = lost_in_back_conversion(formats, document, converted, rehearsal.target)
-        add_names(rehearsal.unkept, lost)
+        examined = examine_back_conversion(formats, document, converted, rehearsal.target)
+        error = examined.error
+        rehearsal.converted += not error
+        add_names(rehearsal.unkept, examined.lost or ())
     elif not error:
         rehearsal.converted += 1
         rehearsal.bytes_before += len(document.payload)
