@@ -162,9 +162,7 @@ def cluster_response(
             for member in (listed if listed is not None else member_list(report, record, gossip))
             if member.registered and member.state != MemberState.SERVING
         ),
-        collections=tuple(
-            map(_collection_progress, progress.conversion_progress(snapshot, snapshot.now_ms))
-        ),
+        collections=tuple(map(_collection_progress, progress.shown_progress(snapshot))),
         steps=tuple(map(_hook_progress, progress.hook_progress(snapshot, snapshot.now_ms))),
         jobs=tuple(map(status.MasterJob.of, report.jobs)),
         blocker_count=len(report.blockers),

@@ -395,7 +395,7 @@ class Handlers:
         if request.skipped:
             return await self._restore_skipped(request, name)
         keys: tuple[str, ...] = ()
-        if request.action == "delete" and (snapshot := (await self._view.report()).snapshot):
+        if request.action != "retry" and (snapshot := (await self._view.report()).snapshot):
             view = snapshot.whole_collections.get(request.collection, CollectionView())
             keys = tuple(key for key in sorted(view.parked) if request.key in ("", key))
         reply = await self._view.submit(
@@ -407,7 +407,7 @@ class Handlers:
             if request.action == "retry":
                 hint += "; to bring back skipped ones, add --skipped"
             raise HttpError(404, f"no parked records: {name!r}", hint)
-        return conversion.ResolvedRecords(count=reply.count, keys=keys)
+        return conversion.ResolvedRecords(count=reply.count, keys=keys, overwritten=reply.replaced)
 
     async def _restore_skipped(
         self, request: requests.ResolveParked, name: str
@@ -417,10 +417,12 @@ class Handlers:
         data = self._view.shared_data
         reply = await data.restore_skipped(request.collection, request.key, request.by)
         if not (reply.count or reply.replaced or reply.unreadable):
-            raise HttpError(
-                404, f"no skipped records: {name!r}", "peerupgrade data show counts them"
+            hint = (
+                "peerupgrade data show counts them. Those from before a data repartition must be"
+                " read from the store itself; see peerupgrade guide store"
             )
-        return conversion.ResolvedRecords.of(reply, keys=())
+            raise HttpError(404, f"no skipped records: {name!r}", hint)
+        return conversion.ResolvedRecords.of(reply, keys=(), overwritten=0)
 
     @_answers(Contract.rehearse_part)
     async def _rehearse_part(self, request: requests.RehearsePart) -> conversion.RehearsalPart:

@@ -161,6 +161,7 @@ async def test_a_record_that_returns_after_its_rollback_is_converted_again(walk)
     await walk.until(lambda: history_of(walk, "converted back"))
     assert "1.0 cannot read format 2.0" in (await run(walk, "data retry notes --skipped"))[1]
     await walk.blocked("parked", "notes/odd")
+    assert "through data retry --skipped" in (await run(walk, "why"))[1]
 
 
 async def test_deleting_parked_records_asks_on_a_terminal_and_names_them(walk, monkeypatch):
@@ -173,3 +174,39 @@ async def test_deleting_parked_records_asks_on_a_terminal_and_names_them(walk, m
     assert await notes.get("y") is not None
     assert "deleted from 'notes': 'y', 'z'" in (await run(walk, "data delete notes"))[1]
     assert await notes.get("y") is None
+
+
+@pytest.mark.parametrize("partitions", [1, pytest.param(2, marks=pytest.mark.trial)])
+async def test_no_skipped_record_vanishes_without_a_word(walk, partitions):
+    notes = await stuck_on_odd_notes(walk, "odd", partitions=partitions)
+    for key in [record.key async for record in notes.scan() if record.key != "odd"]:
+        await notes.delete(key)
+    _, said = await run(walk, "data skip notes")
+    assert ("skipped in 'notes': 'odd'" in said, "lost" in said) == (True, False)
+    assert "1 skipped" in (await run(walk, "data show"))[1]
+
+    await walk.command("release")
+    await walk.data_is("2.0")
+    await notes.put("odd", ODD)
+    await run(walk, "downgrade start 1.0 --convert-back --wait")
+    assert "1 earlier skipped value" in (await run(walk, "data skip notes"))[1]
+    await walk.data_is("1.0")
+    await walk.until(lambda: history_of(walk, "converted back"))
+    assert "1 skipped record of 'notes'" in (await run(walk, "data repartition 4 --wait"))[1]
+    assert "data repartition" in (await run(walk, "data retry notes --skipped"))[1]
+
+
+async def test_a_result_that_the_older_format_cannot_decode_is_parked(walk):
+    await with_notes(walk)
+
+    def register(node):
+        notes = node.collection("notes")
+        notes.format("1.0", decode=str.strip)
+        notes.format("2.0", upgrade=lambda text: {"text": text}, downgrade=lambda new: new["text"])
+
+    notes = await upgrade(walk, register)
+    await notes.put("odd", {"text": 7})
+    _, said = await run(walk, "downgrade plan 1.0 --convert-back")
+    assert "1 record would be parked, such as odd: format 1.0 cannot decode" in said
+    assert (await run(walk, "downgrade start 1.0 --convert-back --wait"))[0] != ExitCode.OK
+    assert (await notes.get("odd")).value == {"text": 7}

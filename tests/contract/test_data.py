@@ -716,6 +716,19 @@ async def test_a_skipped_record_comes_back_unless_it_is_replaced_or_unreadable(s
 
 
 @pytest.mark.asyncio
+async def test_a_second_skip_of_a_key_counts_the_value_that_it_overwrites(stage):
+    await stage.write(put("k"))
+    await raised(stage)
+    read = dict((await convert(stage, Share)).documents)
+    await convert(stage, NoShare, done(read["k"], "k", error="why"))
+    assert await stage.call(Resolve("notes", "k", "skip", "ann")) == Resolved(1)
+    await stage.write(put("k", format_="2.0"))
+    (again,) = (await stage.call(Fetch("notes", ("k",)))).documents
+    await convert(stage, NoShare, done(again, "k", error="why"))
+    assert await stage.call(Resolve("notes", "k", "skip", "ann")) == Resolved(1, replaced=1)
+
+
+@pytest.mark.asyncio
 async def test_a_skipped_record_expires_and_an_expired_successor_makes_room(stage):
     await stage.write(put("k", ttl_ms=HOUR_MS), put("l"))
     await raised(stage)

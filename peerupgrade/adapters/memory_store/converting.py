@@ -254,18 +254,20 @@ def resolve(tx: Transaction, request: Resolve) -> Reply:
         # The master has checked the formats for a downgrade, or is about to (R8).
         return Conflict(tx.view) if record.downgrade else _restore(tx, collection, request)
     keys = [key for key in collection.parked if request.key in ("", key)]  # mutant: parked key
+    overwritten = 0
     for key in keys:
         if request.action == "retry":
             del collection.parked[key]
             continue
         stored = collection.drop(key)
         if request.action == "skip" and stored is not None:
+            overwritten += key in collection.skipped
             collection.skipped[key] = stored  # mutant: parked kept
     count = len(keys) + request.done
     if count:
         what = f"{request.collection}/{request.key or f'{count} records'}"
         tx.add_history(f"{HistoryKind.PARKED} {request.action}", request.by, what, record)
-    return Resolved(count)
+    return Resolved(count, overwritten)
 
 
 def _restore(tx: Transaction, collection: CollectionState, request: Resolve) -> Resolved:

@@ -143,12 +143,15 @@ class ResolvedRecords(Response, frozen=True, kw_only=True):
 
     Attributes:
         count: The number of records to which the request applied.
-        keys: The keys of the deleted records, as far as they were parked just before the request.
+        keys: The keys of the skipped or deleted records, as far as they were parked just before
+            the request.
         replaced, unreadable: The number of records that stay skipped, because their key exists
             again, or because no member reads their format at the acting version.
+        overwritten: The number of earlier skipped values that a skip of the same keys has replaced.
     """
 
     count: int | None = None
+    overwritten: int = 0
     keys: tuple[str, ...] = ()
     replaced: int = 0
     unreadable: int = 0

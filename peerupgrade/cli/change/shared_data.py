@@ -150,7 +150,8 @@ async def skip(
     """Set parked records aside, unconverted; programs no longer see them.
 
     A record of shared data is parked if its conversion to a new format has failed. Skipped records
-    are kept in the store, and `peerupgrade data retry --skipped` brings them back.
+    are kept in the store, and `peerupgrade data retry --skipped` brings them back. The store keeps
+    one skipped value for each key, so skipping a key again overwrites the earlier value.
 
     Examples:
         peerupgrade data skip notes monday
@@ -330,13 +331,22 @@ async def repartition(
 
     Partitions are the parts into which the data is split, so that several servers can hold it.
     Writes wait for a moment when the move begins. The move cannot be cancelled, but you can give
-    another number afterwards. See `peerupgrade guide store`.
+    another number afterwards. Skipped records are not moved, so first bring back those that you
+    need, with `peerupgrade data retry --skipped`. See `peerupgrade guide store`.
 
     Examples:
         peerupgrade data repartition 16 --wait
     """
     client = connect(target)
+    collections = (await client.cluster()).collections or ()
     record = await client.change_partitions(partitions=partitions, by=author(by), reason=reason)
+    for one in collections:
+        if one.skipped:
+            print_message(
+                f"warning: the move leaves {counted(one.skipped, 'skipped record')} of {one.name!r}"
+                " behind, out of the reach of data retry --skipped. The store keeps the values;"
+                " see peerupgrade guide store"
+            )
     shown = ""
     while wait and record.repartition is not None:
         text = repartition_text(record.repartition)
@@ -371,4 +381,10 @@ async def _resolve(
     resolved = await client.resolve_parked(collection=collection, key=key, action=action, by=by)
     target.print_outcome(client, f"{plain(resolved.count)} parked records {_RESOLVED[action]}")
     if resolved.keys:
-        print_message(f"deleted from {collection!r}: {', '.join(map(repr, resolved.keys))}")
+        done = "skipped in" if action == "skip" else "deleted from"
+        print_message(f"{done} {collection!r}: {', '.join(map(repr, resolved.keys))}")
+    if resolved.overwritten:
+        values = counted(resolved.overwritten, "earlier skipped value")
+        print_message(
+            f"warning: the store keeps one value for each of these keys, and has lost {values}"
+        )

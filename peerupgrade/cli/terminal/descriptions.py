@@ -64,7 +64,7 @@ def progress_text(one: CollectionProgress) -> str:
         phrases.append(f"in format {formats}, not used by any member at the acting version")
     elif one.to_convert or one.parked:
         phrases.append(f"{progress_bar(one.progress)} in format {plain(one.format)}")
-    else:
+    elif one.records or not one.skipped:
         phrases.append(f"all in format {plain(one.format)}")
     if one.remaining_s is not None:
         phrases.append(f"about {span(one.remaining_s)} left")

@@ -62,6 +62,18 @@ def conversion_progress(snapshot: Snapshot, now_ms: int) -> list[CollectionProgr
     return conversion_progress_to(snapshot, record.acting, now_ms)
 
 
+def shown_progress(snapshot: Snapshot) -> list[CollectionProgress]:
+    """Like `conversion_progress`, but also for collections that have only skipped documents."""
+    record = snapshot.record
+    if record is None or record.acting is None:
+        return []
+    return [
+        _progress(snapshot, name, view, record.acting, snapshot.now_ms)
+        for name, view in sorted(snapshot.whole_collections.items())
+        if view.counts or view.skipped
+    ]
+
+
 def conversion_progress_to(
     snapshot: Snapshot, version: Version, now_ms: int
 ) -> list[CollectionProgress]:

@@ -317,7 +317,8 @@ class Resolved(Struct, frozen=True):
 
     Attributes:
         replaced, unreadable: How many skipped documents were not restored, because their key is in
-            use again, or because of their format.
+            use again, or because of their format. After a skip, `replaced` is the number of
+            documents that were skipped earlier under the same keys, and are now overwritten.
     """
 
     count: int

@@ -159,7 +159,7 @@ class DecisionKind(Described):
     )
     CONVERTING_BACK = (
         "converting back again",
-        "A server has lost writes, and records in newer formats have returned.",
+        "Records in newer formats have returned, by `data retry --skipped` or through lost writes.",
     )
     DOWNGRADE_REFUSED = (
         "downgrade refused",

@@ -65,7 +65,10 @@ def data_version_pending(record: ClusterRecord) -> Blocker:
 def converting_back(blocker: Blocker, record: ClusterRecord, now_ms: int) -> Blocker:
     """Return a blocker of a conversion, adapted to records that are converted back."""
     if record.downgraded_from is None:
-        return blocker.noting("a server has lost writes since the records were converted back")
+        return blocker.noting(
+            "newer records have returned since the conversion back, through data retry --skipped"
+            " or because a server has lost writes"
+        )
     abort, holds = run(Act.ABORT) if record.rollout else None, holds_of(record)
     abort = abort or (release_remedy(record, holds, now_ms) if holds else None)
     ways = (abort.to(f"return to {record.downgraded_from}"),) if abort else ()

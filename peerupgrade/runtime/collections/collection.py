@@ -569,6 +569,8 @@ class WriteBatch(Generic[Value]):
     ) -> None:
         """Add the write of a record to the batch. Nothing is sent before `commit`.
 
+        The batch keeps `value` itself until then, so do not reuse the object for another record.
+
         `ttl_s` is the record's lifetime in seconds, or 0 for no limit. With `expect`, the batch
         fails unless the record still has this stamp, a number that changes with every write; 0
         requires that the record does not exist. `format` is the format of `value`, by default the
@@ -602,7 +604,8 @@ class WriteBatch(Generic[Value]):
         """Apply all changes of the batch atomically, in one round trip.
 
         After any of the errors below, nothing was written, and the batch keeps its changes. If you
-        correct a value and commit again, the corrected value is stored.
+        change the object that you gave to `put` and commit again, the corrected value is stored. A
+        second `put` of the key does not replace the first, so use a new batch for a new object.
 
         Each change's `expect` condition is checked against the state before the batch.
 

@@ -82,14 +82,15 @@ if request.action == 'restore' then
   end
   return reply('resolved', note_in_history(restored), text(replaced), text(unreadable))
 end
+local overwritten = 0
 for _, key in ipairs(keys) do
   if request.action == 'retry' then
     redis.call('HDEL', PARKED, key)
   else
     local raw = drop(key)
     if request.action == 'skip' and raw then
-      redis.call('HSET', SKIPPED, key, raw)
+      overwritten = overwritten + 1 - redis.call('HSET', SKIPPED, key, raw)
     end
   end
 end
-return reply('resolved', note_in_history(#keys))
+return reply('resolved', note_in_history(#keys), text(overwritten))
