@@ -62,7 +62,8 @@ async def test_every_endpoint_is_a_method_with_the_fields_of_its_request(client)
             try:
                 response = await call(**{name: examples[name] for name in wanted})
             except NotFoundError as error:
-                assert "there was no rollout" in str(error)  # noqa: PT017 - only of its picture
+                # The fake node has neither a rollout for the picture, nor records to rehearse.
+                assert str(error).startswith(("there was no rollout", "no collection"))  # noqa: PT017
                 continue
             assert isinstance(response, dict if endpoint.name == "openapi" else endpoint.response)
 
