@@ -290,17 +290,24 @@ async def test_the_page_loses_no_task(tmp_path, framework, pool, broker):
 
         done.set()
         await client
-        await until(
-            lambda: len(platform.noted("booked") + platform.noted("failed")) >= platform.ordered
-        )
+
+        def orders_ended():
+            return {order for order, _ in platform.noted("booked") + platform.noted("failed")}
+
+        await until(lambda: len(orders_ended()) >= platform.ordered)
         # The workers are killed afterwards, and the broker may then deliver the last task again.
         failed = platform.noted("failed")
         ended = Counter(int(order) for order, _ in platform.noted("booked") + failed)
     print(f"{platform.ordered} orders, of which the bad release has failed {len(failed)}")
     assert platform.errors == []
     assert {release for _, release in failed} == {"bad"}
-    assert ended == Counter(range(platform.ordered))
+    assert set(ended) == set(range(platform.ordered))
     logs = "".join(log.read_text() for log in tmp_path.glob("*.log"))
+    # A worker that stops gives Redis back the tasks that it has not acknowledged yet, even one that
+    # has begun. Only such a task may run twice, and the integration must have put none back.
+    restored = sum(map(int, re.findall(r"Restoring (\d+) unacknowledged", logs)))
+    assert ended.total() - platform.ordered <= restored
+    assert "is put back" not in logs
     assert "is sent without" not in logs
 
 
