@@ -3,12 +3,11 @@ import os
 
 import peerupgrade
 
-CLUSTER = "shop"  # CHANGE: the name of your application
+CLUSTER = "shop"  # CHANGE: the name of your application; PEERUPGRADE_CLUSTER overrides it
 CHANGES: list[str] = []  # CHANGE: append a name for each change that needs a gate
 
-# The image of peerupgrade sets these for an agent. This node opens no port, and never returns.
+# The image of peerupgrade sets this for an agent, but this node opens no port.
 os.environ.pop("PEERUPGRADE_LISTEN", None)
-os.environ.pop("PEERUPGRADE_ON_STOP", None)
 
 # Variables such as PEERUPGRADE_STORE give the other settings.
 settings = peerupgrade.Settings.from_env(cluster=CLUSTER, ephemeral=True, changes=CHANGES)
