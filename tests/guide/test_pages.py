@@ -30,6 +30,10 @@ def test_the_contents_name_every_page_once():
     assert sorted([*listed, "index"]) == list(topics())
 
 
+def test_the_starter_for_hosts_is_short():
+    assert len(page("start-hosts").split()) <= 1000
+
+
 def test_the_reference_has_the_whole_public_library():
     exported = {*peerupgrade.__all__} - {*EXPORTS, "__version__"}
     errors = {name for name in exported if name.endswith("Error")}

@@ -8,6 +8,7 @@ first=1.0.0                                 # CHANGE: the release that a new hos
 version=${2:-$first}
 version=${version#v} # 1.0.0 and v1.0.0 are one release, and a step may get either spelling
 release=/opt/myapp/releases/$version
+export HOME=/opt/myapp # the unit hides /home, about which git would complain
 
 fetch() { # puts the code into the new folder $release
     tag=v$version # CHANGE if your tags have no v
@@ -36,6 +37,7 @@ installed)
 prepare)
     if [ ! -e "$release/.complete" ]; then
         rm -rf "$release"
+        trap '[ -e "$release/.complete" ] || rm -rf "$release"' EXIT # or it would count as a release
         fetch
         cd "$release"
         build
