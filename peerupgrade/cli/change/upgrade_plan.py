@@ -208,7 +208,8 @@ def _duration_text(plan: UpgradePlan) -> str:
     if plan.starts_at_ms is not None and plan.duration_s is not None and not canary:
         end = f", until {local_moment(plan.starts_at_ms + round(plan.duration_s * 1000))}"
     about = f"about {span(plan.duration_s)}{end}{resumed}"
-    return f"{about}; a node upgrade took {span(plan.turn_s)} in the last rollout"
+    basis = f"a node upgrade took {span(plan.turn_s)} in the last rollout"
+    return f"{about}; {basis}, and the time for preparing is not included"
 
 
 def _state(node: PlannedNode) -> str:
