@@ -478,6 +478,13 @@ def test_a_retry_prepares_a_release_that_was_installed_unprepared_before_a_resta
     assert (work.step, work.note) == (LEAVE, PREPARES)
 
 
+@pytest.mark.parametrize(("installed", "is_unprepared"), [("1.0", True), ("2.0", False)])
+def test_an_abandoned_second_attempt_leaves_the_files_of_the_first(installed, is_unprepared):
+    order = replace(GO_BACK, abandoned=True)
+    work = saves(node(back(LEAVE, note=PREPARES), order, installed, prepares=True))
+    assert (work.step, work.is_unprepared) == (RETURN, is_unprepared)
+
+
 def test_a_node_that_undoes_to_the_last_good_release_keeps_its_course():
     undoing = back(INSTALL, turn="3.10", undo_began=0, partly_installed=True)
     assert does(node(undoing, ROLLED_BACK, "2.0", within=IN_ROLLBACK)) == "run"

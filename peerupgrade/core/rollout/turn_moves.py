@@ -212,6 +212,13 @@ def return_early(facts: Facts) -> TurnProgress:
     """Return to service with the release that the node has."""
     progress = facts.progress
     note = "" if progress.note == PREPARES else progress.note
+    # If a second attempt ends before its install step, the files are still those of the first.
+    has_gone_back = (
+        progress.is_restoring and facts.has_release and progress.before != facts.installed
+    )
+    is_before_install = progress.step in (TurnStep.DRAIN, TurnStep.LEAVE)
+    if has_gone_back and is_before_install and facts.membership.config.prepares:
+        progress = _unprepared(facts, progress)
     return replace(progress, step=TurnStep.RETURN, state=TurnState.RUNNING, note=note)
 
 
