@@ -480,7 +480,7 @@ def test_a_retry_prepares_a_release_that_was_installed_unprepared_before_a_resta
 
 @pytest.mark.parametrize(("installed", "is_unprepared"), [("1.0", True), ("2.0", False)])
 def test_an_abandoned_second_attempt_leaves_the_files_of_the_first(installed, is_unprepared):
-    order = replace(GO_BACK, abandoned=True)
+    order = replace(GO_BACK, abandoned=True, restores=False)
     work = saves(node(back(LEAVE, note=PREPARES), order, installed, prepares=True))
     assert (work.step, work.is_unprepared) == (RETURN, is_unprepared)
 
