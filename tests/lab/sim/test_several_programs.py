@@ -288,8 +288,7 @@ def with_failing_second_hook():
     (worker,) = cluster.nodes_of("worker")
     worker.callback_hangs_s = 5.0
     cluster.upgrade("worker")
-    steps = cluster.world.store.state.steps
-    cluster.expect(lambda: len(steps) == 2, "both hooks")
+    cluster.expect(lambda: len(cluster.world.store.state.steps) == 2, "both hooks")
     worker.hook_fails = 1000
     cluster.run(10.0)
     assert cluster.finished_hooks() == ["before 2.0 web"]
