@@ -43,7 +43,9 @@ async def test_every_route_asks_for_the_token_where_it_is_needed(loopback, token
     headers = {} if header is None else {"Authorization": header}
     wanted = [("GET", path, None, probe) for path in PUBLIC]
     wanted += [("GET", path, None, question) for path in QUESTIONS]
-    wanted += [("POST", path, body, command) for path, body in COMMANDS.items()]
+    # With the token, this request gets as far as finding that the node has no such collection.
+    answers = {"/v1/data/rehearse": 404} if command == 200 else {}
+    wanted += [("POST", path, body, answers.get(path, command)) for path, body in COMMANDS.items()]
     wanted.append(("GET", "/v1/output", None, command))  # a program may print anything
     wanted.append(("GET", "/v1/data/parked?collection=notes&key=monday", None, command))
     async with asking(node, token=token, loopback=loopback) as client:
