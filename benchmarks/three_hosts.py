@@ -77,7 +77,7 @@ async def _roll_out(*, is_starter: bool) -> tuple[float, float]:
     async with AsyncExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="peerupgrade-bench-")))
         server = await stack.enter_async_context(EmbeddedServer(home / "store"))
-        places = dict.fromkeys(("HOME", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"), str(home))
+        places = {"XDG_RUNTIME_DIR": str(home), "XDG_STATE_HOME": str(home / "state")}
         environment = {**os.environ, **places, "PEERUPGRADE_STORE": server.url}
         for name in _HOSTS:
             (home / name).mkdir()
