@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from peerupgrade.runtime.program.turn_callbacks import BuiltInSteps, TurnContext
     from peerupgrade.settings import Settings
 
-__version__ = "0.6.0.dev0"
+__version__ = "0.6.0"
 
 __all__ = [
     "BuiltInSteps",
