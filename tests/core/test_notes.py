@@ -2,6 +2,7 @@
 
 import pytest
 
+from peerupgrade.core.model import notes
 from peerupgrade.core.model.member import Health, HealthState
 from peerupgrade.core.model.notes import HealthWait, SwitchFailure, SwitchObstacle, read_failure
 
@@ -35,3 +36,20 @@ def test_an_empty_failure_is_none():
 def test_the_note_of_an_unknown_health(note, wait):
     assert Health(HealthState.UNKNOWN, note).waits_for is wait
     assert Health(HealthState.UNHEALTHY, note).waits_for is None
+
+
+@pytest.mark.parametrize(
+    ("recognizes", "text"),
+    [
+        (notes.is_prepare_note, "it waits for the prepare step"),
+        (notes.is_startup_note, "its application has not finished its startup"),
+        (
+            notes.is_warm_up_note,
+            "it answers most requests with status 503, and has a minute to warm up",
+        ),
+    ],
+)
+def test_a_note_is_recognized_only_by_its_released_wording(recognizes, text):
+    assert recognizes(text)
+    assert not recognizes(f"the step has printed: {text}")
+    assert not recognizes("")

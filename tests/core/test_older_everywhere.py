@@ -6,12 +6,12 @@ from peerupgrade.core.explain.failed_starts import failed_applications
 from peerupgrade.core.explain.node_status import for_visitor
 from peerupgrade.core.explain.refused_release import refused_release
 from peerupgrade.core.explain.why import explain
-from peerupgrade.core.membership.health import STILL_STARTING
 from peerupgrade.core.model.collections import CollectionView
 from peerupgrade.core.model.holders import held_release
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.levels import HIGHEST_LEVEL
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
+from peerupgrade.core.model.notes import STARTUP_NOTE
 from peerupgrade.core.model.record import CompletedUpgrade
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.model.snapshot import RefusedRelease
@@ -122,7 +122,7 @@ def test_after_the_rollback_a_refused_node_only_needs_another_start():
 
 def exited(name, release="1.0"):
     """An embedded node that was a member already, and whose start has ended with an error."""
-    starting = Health(HealthState.UNKNOWN, STILL_STARTING)
+    starting = Health(HealthState.UNKNOWN, STARTUP_NOTE)
     return member(name, release, membership=MembershipState.AWAY, health=starting)
 
 

@@ -8,7 +8,8 @@ from peerupgrade.core.messages.inputs import StepOutcome
 from peerupgrade.core.messages.replies import View
 from peerupgrade.core.model.holds import Hold
 from peerupgrade.core.model.member import Health, HealthState, MembershipState, ProcessReport
-from peerupgrade.core.model.rollout import PREPARES, TurnState, TurnStep
+from peerupgrade.core.model.notes import PREPARE_NOTE
+from peerupgrade.core.model.rollout import TurnState, TurnStep
 from peerupgrade.core.model.rollout_options import OnUnhealthy
 from peerupgrade.core.model.rules import Rule
 from peerupgrade.core.rollout.turn_states import Course, state_of
@@ -475,13 +476,13 @@ def test_a_rollback_that_is_undone_to_the_same_release_remains_a_rollback():
 def test_a_retry_prepares_a_release_that_was_installed_unprepared_before_a_restart():
     failed = back(VERIFY, FAILED, is_unprepared=True)
     work = saves(node(failed, replace(GO_BACK, attempt=2), prepares=True, was_restarted=True))
-    assert (work.step, work.note) == (LEAVE, PREPARES)
+    assert (work.step, work.note) == (LEAVE, PREPARE_NOTE)
 
 
 @pytest.mark.parametrize(("installed", "is_unprepared"), [("1.0", True), ("2.0", False)])
 def test_an_abandoned_second_attempt_leaves_the_files_of_the_first(installed, is_unprepared):
     order = replace(GO_BACK, abandoned=True, restores=False)
-    work = saves(node(back(LEAVE, note=PREPARES), order, installed, prepares=True))
+    work = saves(node(back(LEAVE, note=PREPARE_NOTE), order, installed, prepares=True))
     assert (work.step, work.is_unprepared) == (RETURN, is_unprepared)
 
 
@@ -529,7 +530,7 @@ def prepared(made, state=ENDED, turn="3.15", version=OLD, attempt=1):
     return made
 
 
-@pytest.mark.parametrize(("id_", "note"), [("3.15", ""), ("3.5", PREPARES)])
+@pytest.mark.parametrize(("id_", "note"), [("3.15", ""), ("3.5", PREPARE_NOTE)])
 def test_a_prepare_step_of_an_earlier_rollout_does_not_count(id_, note):
     made = prepared(node(None, GO_BACK, "2.0", prepares=True), turn=id_)
     assert saves(made).note == note
@@ -550,20 +551,20 @@ def test_a_task_has_nothing_to_prepare():
 
 @pytest.mark.parametrize(("probes", "state"), [(HEALTHY, FAILED), (BROKEN, RUNNING)])
 def test_after_a_failed_prepare_step_only_a_broken_node_goes_on(probes, state):
-    made = node(back(DRAIN, note=PREPARES), GO_BACK, "2.0", prepares=True, health=probes)
+    made = node(back(DRAIN, note=PREPARE_NOTE), GO_BACK, "2.0", prepares=True, health=probes)
     assert saves(prepared(made, FAILED, "3.20")).state is state
 
 
 @pytest.mark.parametrize(
     ("work", "result", "step", "note"),
     [
-        (back(RESTART, FAILED, skipped_prepare=True), None, LEAVE, PREPARES),
-        (back(RESTART, FAILED), FAILED, LEAVE, PREPARES),
+        (back(RESTART, FAILED, skipped_prepare=True), None, LEAVE, PREPARE_NOTE),
+        (back(RESTART, FAILED), FAILED, LEAVE, PREPARE_NOTE),
         (back(RESTART, FAILED), ENDED, RESTART, ""),
-        (back(DRAIN, FAILED), FAILED, DRAIN, PREPARES),
+        (back(DRAIN, FAILED), FAILED, DRAIN, PREPARE_NOTE),
         (back(DRAIN, FAILED), ENDED, DRAIN, ""),
-        (back(DRAIN, FAILED), None, DRAIN, PREPARES),  # the agent has restarted since
-        (back(DRAIN, FAILED, skipped_prepare=True), None, DRAIN, PREPARES),  # it works again
+        (back(DRAIN, FAILED), None, DRAIN, PREPARE_NOTE),  # the agent has restarted since
+        (back(DRAIN, FAILED, skipped_prepare=True), None, DRAIN, PREPARE_NOTE),  # it works again
         (back(UNDRAIN, FAILED), FAILED, UNDRAIN, ""),
     ],
 )
@@ -587,7 +588,7 @@ def test_a_release_that_has_come_up_needs_no_second_turn():
 @pytest.mark.parametrize(
     ("last", "version", "expected"),
     [
-        (back(RETURN, DRAINED, skipped_prepare=True), OLD, (RUNNING, PREPARES, NEW)),
+        (back(RETURN, DRAINED, skipped_prepare=True), OLD, (RUNNING, PREPARE_NOTE, NEW)),
         (back(RETURN, DRAINED), OLD, (DRAINED, "", OLD)),
         (back(RETURN, DRAINED, skipped_prepare=True), V("3.0"), (RUNNING, "", OLD)),
     ],
@@ -643,7 +644,7 @@ def test_a_version_probe_spares_a_downgrade_only_the_download_of_the_previous_re
         (partial(RESTART), True, ""),
         (partial(RESTART, FAILED), False, ""),
         (at(RETURN, FAILED), False, ""),
-        (partial(VERIFY, FAILED), False, PREPARES),
+        (partial(VERIFY, FAILED), False, PREPARE_NOTE),
     ],
 )
 def test_a_node_turns_around_unprepared_only_if_the_new_release_has_not_come_up(
@@ -677,12 +678,12 @@ def test_a_program_that_only_its_turn_has_stopped_is_started_after_a_failed_prep
 
 @pytest.mark.parametrize("traits", [{"health": BROKEN}, {"asks_version": True}])
 def test_a_node_always_prepares_a_release_that_it_has_never_had(traits):
-    assert saves(node(None, GO_BACK, "2.0", prepares=True, **traits)).note == PREPARES
+    assert saves(node(None, GO_BACK, "2.0", prepares=True, **traits)).note == PREPARE_NOTE
 
 
 def test_a_failed_prepare_step_of_this_rollout_does_not_let_a_working_node_go():
     made = prepared(node(UPGRADED, GO_BACK, "2.0", prepares=True), FAILED)
-    assert saves(made).note == PREPARES
+    assert saves(made).note == PREPARE_NOTE
 
 
 def test_a_node_has_had_a_release_from_before_its_last_upgrade():
@@ -723,7 +724,7 @@ def test_a_node_has_not_had_a_release_that_its_upgrade_jumped_over():
 def test_a_rollback_that_has_to_prepare_after_all_stays_a_rollback():
     made = node(back(INSTALL, skipped_prepare=True), GO_BACK, "2.0", prepares=True)
     work = saves(made, StepOutcome.FAILED)
-    assert (work.note, state_of(work).course) == (PREPARES, Course.ROLLBACK)
+    assert (work.note, state_of(work).course) == (PREPARE_NOTE, Course.ROLLBACK)
 
 
 # --- without a store (R83) ------------------------------------------------------------------------

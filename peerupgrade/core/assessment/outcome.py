@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from peerupgrade.core.assessment.concerns import Concern
 from peerupgrade.core.assessment.seen import Seen, SeenBlocker, SeenEnd, SeenRollout
 from peerupgrade.core.assessment.verdict import ClusterVerdict
+from peerupgrade.core.model.notes import tells_of_failed_migration
 from peerupgrade.core.model.rollout_kinds import RolloutOutcome, TurnKind
 from peerupgrade.core.reasons import cluster_reasons, data_reasons, member_reasons, rollout_reasons
 
@@ -174,8 +175,8 @@ def outcome_of_migrations(seen: Seen) -> Outcome | None:
         return None
     blockers = [blocker for blocker in seen.blockers or () if blocker.code in _OF_MIGRATIONS]
     in_doubt = seen.migration_in_doubt
-    if in_doubt is None:  # older nodes tell a failure from a pause only in these words
-        in_doubt = any(" failed: " in blocker.evidence for blocker in blockers)
+    if in_doubt is None:  # an older node has answered
+        in_doubt = any(tells_of_failed_migration(blocker.evidence) for blocker in blockers)
     if not in_doubt:
         return Outcome()
     if any(_needs_operator(blocker, seen) for blocker in blockers):

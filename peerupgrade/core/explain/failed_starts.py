@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from peerupgrade.core.explain.older_everywhere import rollback_remedy
-from peerupgrade.core.membership.health import STILL_STARTING
 from peerupgrade.core.model import groups
 from peerupgrade.core.model.member import Crash, Member, MembershipState
 from peerupgrade.core.model.names import names_in_prose
+from peerupgrade.core.model.notes import is_startup_note
 from peerupgrade.core.model.service import is_drained
 from peerupgrade.core.model.snapshot import REFUSAL_MS, FormedSnapshot, Snapshot, is_formed
 from peerupgrade.core.model.ways import in_words
@@ -91,7 +91,7 @@ def _is_closed(member: Member) -> bool:
 
 
 def _has_stopped_in_startup(member: Member) -> bool:
-    is_starting = member.health is not None and member.health.note == STILL_STARTING
+    is_starting = member.health is not None and is_startup_note(member.health.note)
     # A rollout has its own blockers for the members that it has drained.
     return is_starting and member.membership is MembershipState.AWAY and not is_drained(member)
 

@@ -37,12 +37,12 @@ from peerupgrade.core.messages.inputs import Probed, ProcessSeen, ProgramChanged
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.events import EventName
 from peerupgrade.core.model.member import Health, HealthState, ProbeAnswer
+from peerupgrade.core.model.notes import STARTUP_NOTE
 from peerupgrade.core.model.probing import Probing
 from peerupgrade.core.model.rollout import TurnState, TurnStep
 
 EXITS_MAX = 3  # after that many exits since its start, a program counts as crashing
 STEADY_S = 60.0  # a program that ran for this long did not exit soon after its start
-STILL_STARTING = "its application has not finished its startup"  # `why` looks for this note
 _DRAINED = "it was drained for a planned stop, and its undrain step has not succeeded yet"
 _NOTE_CHARS_MAX = 400
 _NOTE_INTERVAL_S = 10.0  # between reports that differ only in their message
@@ -94,7 +94,7 @@ class Prober:
     _exited_after_s: float = 0.0  # how long it ran before the last unexpected exit
     _has_answered: bool = False  # whether a probe has succeeded since the program was started
     _last_exit: str = ""
-    _starting_note: str = STILL_STARTING
+    _starting_note: str = STARTUP_NOTE
     _reported_s: float = 0.0
     _check_result: tuple[HealthState, str] = (HealthState.HEALTHY, "")  # from a rollout's checks
     _is_drained: bool = False  # whether it was drained for a planned stop of its agent
@@ -248,7 +248,7 @@ class Prober:
             case ProgramState.STOPPED:
                 self._last_exit, self.exits = "", 0
             case ProgramState.STARTING:
-                self._starting_note = detail or STILL_STARTING
+                self._starting_note = detail or STARTUP_NOTE
                 self.supervision = Supervision(healthy_after_s=0.0)
                 self.membership.health = self.membership.health or Health(HealthState.HEALTHY)
             case ProgramState.STARTED:

@@ -3,8 +3,9 @@
 A member reports why it has not switched in `Member.failure`, and why its program is not healthy in
 `Health.note`. Both fields are text in the store, and a master of any release may read them. So the
 wording below is part of the protocol and must not change. Only this module knows it: rules decide
-on the types. The same applies to the reason of the hold after an abort or a downgrade, and
-to the reason why a bake time has started over.
+on the types and predicates below. The same applies to the note of a turn that waits for its prepare
+step, to the reason of the hold after an abort or a downgrade, and to the reason why a bake time has
+started over.
 """
 
 from __future__ import annotations
@@ -60,6 +61,22 @@ def read_older_joined(reason: str) -> str | None:
     return release if found else None
 
 
+PREPARE_NOTE = "it waits for the prepare step"
+
+
+def is_prepare_note(note: str) -> bool:
+    """True for the note of a turn whose current step has not begun, because the node prepares."""
+    return note == PREPARE_NOTE
+
+
+def tells_of_failed_migration(evidence: str) -> bool:
+    """True if the evidence of a migration's blocker says that it has failed, rather than paused.
+
+    Older nodes tell the two apart only in these words.
+    """
+    return " failed: " in evidence
+
+
 class RollbackScope(StrEnum):
     """What an automatic rollback takes back. Each value ends the text of its history entry."""
 
@@ -79,6 +96,7 @@ class HealthWait(Enum):
 
 
 BAKE_NOTE = "it waits for its bake_s, which needs a master with protocol level 4"
+STARTUP_NOTE = "its application has not finished its startup"
 WARM_UP_NOTE = "it answers most requests with status 503, and has a minute to warm up"
 _SAMPLES = " samples"
 
@@ -94,6 +112,16 @@ def read_wait(note: str) -> HealthWait | None:
     if note == BAKE_NOTE:
         return HealthWait.BAKE
     return HealthWait.SAMPLES if note.endswith(_SAMPLES) else None
+
+
+def is_startup_note(note: str) -> bool:
+    """True for the health note of a node whose application is still in its startup."""
+    return note == STARTUP_NOTE
+
+
+def is_warm_up_note(note: str) -> bool:
+    """True for the health note of a program that has just started, and may still refuse work."""
+    return note == WARM_UP_NOTE
 
 
 # A master of release 0.3.0 knows the hold of an abort only by the first and the last words of its

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from peerupgrade.core.model import levels
 from peerupgrade.core.model.holds import Hold
+from peerupgrade.core.model.notes import is_prepare_note
 from peerupgrade.core.model.rollout_kinds import (
     RolloutKind,
     RolloutPhase,
@@ -24,8 +25,6 @@ from peerupgrade.core.model.versions import Version
 # Begins the id of a turn that a node gives itself. No master has the epoch 0, so such a turn sorts
 # before every rollout, and is never taken for the work of one.
 CATCH_UP_TURN = "0."
-# The stored note of a node that has not begun its current step, because it still prepares.
-PREPARES = "it waits for the prepare step"
 
 
 class TurnStep(StrEnum):
@@ -119,6 +118,11 @@ class TurnProgress(Struct, frozen=True):
         """True during the steps of a node upgrade in which the member must not serve (R26)."""
         between = (TurnStep.LEAVE, TurnStep.INSTALL, TurnStep.RESTART, TurnStep.VERIFY)
         return self.state is not TurnState.ENDED and self.step in between
+
+    @property
+    def awaits_preparation(self) -> bool:
+        """True if the node has not begun its current step, because it prepares first (R76)."""
+        return is_prepare_note(self.note)
 
     @property
     def has_installed(self) -> bool:

@@ -19,14 +19,7 @@ from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Health, HealthState, Member, Slot, health_text
 from peerupgrade.core.model.names import join_names, names_in_prose
 from peerupgrade.core.model.record import ClusterRecord, Probation
-from peerupgrade.core.model.rollout import (
-    PREPARES,
-    Rollout,
-    Turn,
-    TurnProgress,
-    TurnState,
-    TurnStep,
-)
+from peerupgrade.core.model.rollout import Rollout, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.rollout_kinds import RolloutKind, RolloutPhase
 from peerupgrade.core.model.snapshot import Snapshot
 from peerupgrade.core.model.step_names import shown_step
@@ -521,7 +514,7 @@ def catching_up(member: Member, acting: Version, freeze: Freeze | None) -> Block
     evidence = f"{name} has {member.installed}, and will catch up with the cluster, at {acting}"
     ways: Ways = (NO_ACTION,)
     if progress is not None:
-        step = "prepare" if progress.note == PREPARES else shown_step(progress.step)
+        step = "prepare" if progress.awaits_preparation else shown_step(progress.step)
         evidence = f"{name} catches up from {progress.before} to {progress.version}"
         evidence += f"; attempt {progress.attempt}" if progress.attempt > 1 else ""
         evidence += f": {step} {progress.state}" + (_note(progress) if has_stopped else "")

@@ -5,15 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from peerupgrade.core.model.good_release import is_rejected_release
+from peerupgrade.core.model.notes import PREPARE_NOTE
 from peerupgrade.core.model.record import has_formed
-from peerupgrade.core.model.rollout import (
-    CATCH_UP_TURN,
-    PREPARES,
-    Turn,
-    TurnProgress,
-    TurnState,
-    TurnStep,
-)
+from peerupgrade.core.model.rollout import CATCH_UP_TURN, Turn, TurnProgress, TurnState, TurnStep
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.rollout.turn_facts import Facts
 from peerupgrade.core.rollout.turns import short_note
@@ -211,7 +205,7 @@ def _at(facts: Facts, progress: TurnProgress, step: TurnStep) -> TurnProgress:
 def return_early(facts: Facts) -> TurnProgress:
     """Return to service with the release that the node has."""
     progress = facts.progress
-    note = "" if progress.note == PREPARES else progress.note
+    note = "" if progress.awaits_preparation else progress.note
     # If a second attempt ends before its install step, the files are still those of the first.
     has_gone_back = (
         progress.is_restoring and facts.has_release and progress.before != facts.installed
@@ -410,7 +404,7 @@ def _preparing(facts: Facts, progress: TurnProgress) -> TurnProgress:
     """Return the progress with a wait for the prepare step, if the node has one."""
     if not facts.membership.config.prepares:
         return progress
-    return replace(progress, note=PREPARES, **_PREPARED)
+    return replace(progress, note=PREPARE_NOTE, **_PREPARED)
 
 
 def end_preparing(facts: Facts) -> TurnProgress:

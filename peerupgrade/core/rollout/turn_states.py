@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from peerupgrade.core.model.rollout import PREPARES, TurnProgress, TurnState, TurnStep
+from peerupgrade.core.model.rollout import TurnProgress, TurnState, TurnStep
 
 
 class Course(Enum):
@@ -83,4 +83,4 @@ def _course(progress: TurnProgress) -> Course:
 def _phase(progress: TurnProgress) -> Phase:
     if progress.state is not TurnState.RUNNING:
         return _NOT_RUNNING[progress.state]
-    return Phase.PREPARING if progress.note == PREPARES else _RUNNING[progress.step]
+    return Phase.PREPARING if progress.awaits_preparation else _RUNNING[progress.step]
