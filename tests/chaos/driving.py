@@ -12,7 +12,7 @@ from peerupgrade.core.rollout.commands import (
     StartRollout,
     apply_command,
 )
-from peerupgrade.core.rollout.members import upgraded_members
+from peerupgrade.core.rollout.members import upgraded_names
 from peerupgrade.core.rollout.turns import is_stopped, turn_progress
 from peerupgrade.errors import RefusedError
 
@@ -82,6 +82,6 @@ class Driver:
             )
             node = next(stopped, None)
             return ResumeRollout(_BY) if node is None else RetryNode(node, _BY)
-        if 0 < self._rolls_back <= len(upgraded_members(snapshot)):
+        if 0 < self._rolls_back <= len(upgraded_names(snapshot)):
             return AbortRollout(_BY, rollback=True)
         return None

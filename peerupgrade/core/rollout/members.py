@@ -384,11 +384,6 @@ def _skipped_by_operator(snapshot: Snapshot) -> frozenset[str]:
     return rollout.skipped_set.difference(rollout.failed) if rollout is not None else frozenset()
 
 
-def upgraded_members(snapshot: Snapshot) -> list[Member]:
-    """List members whose upgrade in this rollout is complete."""
-    return groups.by_name(snapshot, upgraded_names(snapshot))
-
-
 @once_for_each
 def upgraded_names(snapshot: Snapshot) -> frozenset[str]:
     """Return the names of the members whose upgrade in this rollout is complete."""

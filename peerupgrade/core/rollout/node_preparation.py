@@ -64,7 +64,7 @@ class NodePreparation:
             order.id, order.version, membership.config.installed, TurnStep.PREPARE
         )
         progress = replace(progress, attempt=order.attempt)
-        if rollout is not None and order in rollout.preparing and self._is_needless(order):
+        if rollout is not None and order in rollout.preparing and self._is_needless(rollout, order):
             answer = replace(progress, state=TurnState.ENDED, note=_NOT_NEEDED, has_had=True)
             membership.preparation = answer
             return Follower(membership).request_next(membership.now_s)
@@ -91,10 +91,9 @@ class NodePreparation:
         record = (view.record if view else None) or self.membership.persisted_state.record
         return record.rollout if record is not None else None
 
-    def _is_needless(self, order: Turn) -> bool:
+    def _is_needless(self, rollout: Rollout, order: Turn) -> bool:
         """True if the node can answer the master's order without running its prepare step."""
-        rollout = self._rollout
-        if rollout is None or not rollout.takes_all_back:
+        if not rollout.takes_all_back:
             return False
         # A downgrade changes nothing if a check fails, so a working host runs such a step, too.
         is_check = self.membership.config.prepare_only_checks and not self.is_down
