@@ -68,8 +68,7 @@ class _Work(Struct, frozen=True):
 def members_with_hooks(snapshot: Snapshot) -> list[str]:
     """Return the serving members that can run the due hooks, or else their next part."""
     job = snapshot.record.job if snapshot.record is not None else None
-    if job is None:
-        return []
+    assert job is not None, "callers ask only while hooks are due"
     work, offers = _work(snapshot), groups.grouped(snapshot, _release_and_offer, job).items()
     able = [names for (_, offer), names in offers if work.is_covered_by(offer)]
     able = able or [names for (_, offer), names in offers if work.first_part(offer)]

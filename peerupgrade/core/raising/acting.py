@@ -603,7 +603,7 @@ def _continue_probation(snapshot: Snapshot, record: FormedRecord, now_ms: int) -
 
 
 def _after_raise(
-    snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
+    snapshot: FormedSnapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     """Return the next decision after a raise or a downgrade: settled, converted or completed."""
     if not record.is_settled:
@@ -628,7 +628,7 @@ def _after_raise(
 
 
 def _end_conversion(
-    snapshot: Snapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
+    snapshot: FormedSnapshot, record: FormedRecord, now_ms: int, knowledge: MasterKnowledge
 ) -> Decision | None:
     """Return the decision that ends the conversion of shared data; None while work is left."""
     # Unlike other facts (R2), these need no second check in the commit. The store refuses writes in

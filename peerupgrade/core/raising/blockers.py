@@ -491,7 +491,7 @@ def must_confirm(record: ClusterRecord, member: Member) -> bool:
     return not waits_for_conversion
 
 
-def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> list[Blocker]:
+def _data_blockers(snapshot: FormedSnapshot, record: ClusterRecord, now_ms: int) -> list[Blocker]:
     """Return the conversions and lost migrations that must end before the next raise."""
     # The next version may build on a lost migration, so an operator must decide on it first (R85).
     if record.open_notes:  # mutant: R85 raise
@@ -510,7 +510,7 @@ def _data_blockers(snapshot: Snapshot, record: ClusterRecord, now_ms: int) -> li
 
 
 def conversion_blockers(
-    snapshot: Snapshot, now_ms: int, audited: AbstractSet[str] = frozenset()
+    snapshot: FormedSnapshot, now_ms: int, audited: AbstractSet[str] = frozenset()
 ) -> list[Blocker]:
     """Return what keeps the data version from rising.
 
@@ -518,8 +518,6 @@ def conversion_blockers(
     documents can only fall. `audited` has the parts in which a complete scan has found none.
     """
     record = snapshot.record
-    if record is None:
-        return []
     if record.repartition is not None:
         return repartition_blockers(snapshot)
     # A partition that does not answer may still have older documents (R38).
@@ -588,8 +586,6 @@ def forming_blockers(snapshot: Snapshot, now_ms: int) -> list[Blocker]:
     record = snapshot.record
     if record is None:
         return [cluster.no_record()]
-    if record.acting is not None:
-        return []
     if len(snapshot.members) < record.bootstrap_expect:
         return [cluster.forming(record, len(snapshot.members))]
     if now_ms < snapshot.quarantine_ends_ms:

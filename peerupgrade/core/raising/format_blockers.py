@@ -14,7 +14,7 @@ from peerupgrade.core.data.readers import (
     unreadable_by_release,
 )
 from peerupgrade.core.model import groups
-from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, is_formed, once_for_each
+from peerupgrade.core.model.snapshot import FormedSnapshot, Snapshot, once_for_each
 from peerupgrade.core.model.versions import Version
 from peerupgrade.core.reasons import data_reasons as data
 from peerupgrade.core.reasons.codes import Blocker
@@ -71,10 +71,8 @@ def _upgrade_began_ms(snapshot: FormedSnapshot) -> int:
     return upgrade.started_at_ms if upgrade is not None else 0
 
 
-def converter_blockers(snapshot: Snapshot, collection: CollectionProgress) -> list[Blocker]:
+def converter_blockers(snapshot: FormedSnapshot, collection: CollectionProgress) -> list[Blocker]:
     """Return a blocker for the documents of a collection that no serving member can convert."""
-    if not is_formed(snapshot):
-        return []
     name, record = collection.collection, snapshot.record
     target = format_version(record.scheme, collection.target)
     parked = Counter(failure.format for failure in collection.view.parked.values())
@@ -88,14 +86,12 @@ def converter_blockers(snapshot: Snapshot, collection: CollectionProgress) -> li
     ]
 
 
-def codec_blockers(snapshot: Snapshot, collection: CollectionProgress) -> list[Blocker]:
+def codec_blockers(snapshot: FormedSnapshot, collection: CollectionProgress) -> list[Blocker]:
     """Return the blockers of a collection for which no member has a format of the acting version.
 
     After a downgrade there may be none, because a collection that the older release does not know
     is not converted (R89).
     """
-    if not is_formed(snapshot):
-        return []
     name, record, back = collection.collection, snapshot.record, snapshot.record.back_conversion
     own = [stored for stored in stored_documents(snapshot) if stored.collection == name]
     newer = [stored for stored in own if stored.is_newer_than(record.acting)]

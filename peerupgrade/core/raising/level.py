@@ -47,7 +47,6 @@ def next_level(snapshot: Snapshot) -> int | None:
     # A laggard still uses the previous level, and would be two levels behind after this step.
     if not speaks_higher_level(snapshot, record) or level_laggards(snapshot):  # mutant: R36c
         return None
-    # An older peerupgrade can never join again afterwards (R50).
     is_baked = record.level_bake is not None and record.level_bake.is_over
     # An older peerupgrade can never join afterwards, so the level waits for the bake time (R50).
     if bake_ms(snapshot) and not is_baked:  # mutant: R50 level
