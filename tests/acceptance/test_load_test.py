@@ -129,7 +129,7 @@ def test_the_results_are_shown_although_the_picture_cannot_be_written(capsys, mo
     pretend(monkeypatch, LoadTestResult(**RESULT))
     assert main(["load-test", "--picture", "/dev/full"]) == ExitCode.USAGE
     shown = capsys.readouterr()
-    assert "1,000 nodes have switched" in shown.out
+    assert shown.out.startswith("1,000 nodes have switched")
     assert "cannot write /dev/full: No space left" in shown.err
 
 

@@ -117,22 +117,21 @@ def _show(
 def _print(results: ScenarioResults, verdicts: Sequence[str], *, as_json: bool) -> None:
     if as_json:
         print_value(results)
-        for sentence in verdicts:
+        for sentence in (*verdicts, *summary.remarks(results)):
             print_message(sentence)
     else:
-        print(summary.headline(results.conditions), summary.TITLE, sep="\n")
+        _print_sentences(verdicts)
+        print("", summary.headline(results.conditions), summary.TITLE, sep="\n")
         print_table([heading.upper() for heading in summary.HEADINGS], summary.rows(results))
         is_unicode = (sys.stdout.encoding or "").lower().startswith("utf")
         bars = summary.histogram(results) if is_unicode else summary.histogram(results, " .:#")
-        print(*summary.footnotes(results), "", *bars, sep="\n")
+        print(*summary.footnotes(results), "", *bars, "", sep="\n")
         _print_sentences([*summary.store_load(results), *summary.caveats(results)])
-        _print_sentences(verdicts)
     sys.stdout.flush()
 
 
 def _print_sentences(sentences: Iterable[str]) -> None:
     width = min(100, shutil.get_terminal_size((100, 0)).columns)
     wrapper = textwrap.TextWrapper(width, subsequent_indent="  ", break_on_hyphens=False)
-    print()
     for text in sentences:
         print(wrapper.fill(escape_control_characters(text)))

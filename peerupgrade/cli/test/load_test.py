@@ -173,8 +173,10 @@ def _test_stages(
         if as_json:
             print_value(result)
         else:
+            answer, *explanations = report.findings(result)
+            print(answer, end="\n\n")
             print_table(("STAGE", "MEDIAN"), report.stage_rows(result))
-            print("", *report.findings(result), sep="\n")
+            print("", *explanations, sep="\n")
         if picture is not None and not cause:
             write_picture(picture, report.picture(result))
 

@@ -11,8 +11,8 @@ from peerupgrade.lab.loadtest.raises import STAGES, RaiseStage
 from peerupgrade.lab.loadtest.run import LoadTestResult
 from peerupgrade.lab.loadtest.summary import ANONYMOUS, incomplete, outage
 
-_BUSY = 0.7
-_ROUND_TRIPS = 4  # of a raise with its confirmation, or of one that the master cannot send ahead
+_BUSY = 0.7  # the share of a processor from which the store counts as the bottleneck
+_ROUND_TRIPS = 4  # a raise needs four if it is confirmed, or if its decision is not sent ahead
 _WIDTH, _LEFT, _BAR, _ROW = 880, 330, 470, 28
 _NODES_COLOUR, _STORE_COLOUR, _TEXT_COLOUR = "#1f6f8b", "#d9730d", "#222"
 _AFTER_COLOUR = "#a6a6a6"
@@ -24,12 +24,13 @@ _LEGEND = {
 
 
 def findings(result: LoadTestResult) -> Iterator[str]:
-    """Yield sentences that explain a load test's measurements, the most important first."""
+    """Yield the answer of a load test, and then the sentences that explain it."""
     took_ms, limit_ms = statistics.median(result.raise_ms), statistics.median(result.limit_ms)
-    yield (
+    answer = (
         f"{result.nodes:,} nodes have switched to a new version {_duration(took_ms)} after the last"
         f" one was upgraded (slowest of {len(result.raise_ms)}: {_duration(max(result.raise_ms))})."
     )
+    yield f"{answer} {incomplete(result.cause)}" if result.cause else answer
     if result.confirmed_ms:
         confirmed_ms = statistics.median(result.confirmed_ms)
         yield f"All had confirmed their switch to the store after {_duration(confirmed_ms)}."
@@ -47,8 +48,6 @@ def findings(result: LoadTestResult) -> Iterator[str]:
         if outage_ms:
             yield f"Note that {outage(f'1.{at + 1}', outage_ms, result.raise_ms[at])}"
     yield ANONYMOUS if result.is_store_anonymous else _advice(result)
-    if result.cause:
-        yield incomplete(result.cause)
 
 
 def _conditions(result: LoadTestResult) -> str:

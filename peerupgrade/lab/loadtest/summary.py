@@ -22,7 +22,7 @@ ANONYMOUS = (
     "The store hides its identity, because scripts cannot use INFO. So each raise waits on purpose"
     " for six seconds, or for a longer lease_s, in which the nodes would notice a failover."
 )
-_TOLD = ("slower", "faster")
+_CONCLUSIVE = ("slower", "faster")
 _UNCOMPARED = ("began", "round trip to the store")
 
 
@@ -34,7 +34,7 @@ def headline(conditions: Conditions) -> str:
 
 
 def rows(results: ScenarioResults) -> Iterator[tuple[str, ...]]:
-    """Yield the rows of the table. A percentile that is merely the maximum has an asterisk."""
+    """Yield the table's rows. An asterisk marks a percentile for which samples are too few."""
     for scenario in results.scenarios:
         for moment, times in scenario.times.items():
             p90, p99 = (
@@ -72,7 +72,7 @@ class Axis:
         self.decades = max(1, ceil(log10(max(1.0, *samples_ms))) - self._low)
 
     def place(self, ms: float) -> float:
-        """Return the place of a time, from 0 to 1."""
+        """Return the position of a time on the axis, from 0 to 1."""
         return (log10(max(1.0, ms)) - self._low) / self.decades
 
     @property
@@ -105,7 +105,7 @@ def histogram(results: ScenarioResults, blocks: str = " ▁▂▃▄▅▆▇█
 
 
 def verdicts(results: ScenarioResults) -> Iterator[str]:
-    """Yield what the checks have seen in each scenario."""
+    """Yield the answer for each scenario: whether all nodes have switched, and how fast."""
     if not results.is_complete:
         yield incomplete(results.cause)
     for scenario in results.scenarios:
@@ -114,11 +114,15 @@ def verdicts(results: ScenarioResults) -> Iterator[str]:
         else:
             raises = counted(len(scenario.raises), "raise")
             seen = f"every node switched in {raises}, and none early."
+            times = scenario.times["switched"]
+            seen += (
+                f" The median node needed {number_text(times.median_ms)} ms from the last upgrade,"
+                f" and the slowest {number_text(times.max_ms)} ms."
+            )
             if fault := SCENARIOS[scenario.name].struck:
                 struck = sum(len(one.struck) for one in scenario.raises)
                 seen += f" A node was {fault} {counted(struck, 'time')}."
             yield " ".join([f"{scenario.name}: {seen}", *scenario.exceeded])
-        yield from (f"{scenario.name}: {text}" for text in _remarks(scenario, results.conditions))
 
 
 def incomplete(cause: str) -> str:
@@ -133,6 +137,12 @@ def outage(version: str, outage_ms: float, switched_ms: float) -> str:
         f" store was unreachable or unverified for {number_text(outage_ms)} ms, and the slowest"
         f" node switched {number_text(switched_ms)} ms after the last upgrade."
     )
+
+
+def remarks(results: ScenarioResults) -> Iterator[str]:
+    """Yield what a reader must know to interpret the times of single scenarios."""
+    for scenario in results.scenarios:
+        yield from (f"{scenario.name}: {text}" for text in _remarks(scenario, results.conditions))
 
 
 def _remarks(scenario: ScenarioResult, conditions: Conditions) -> Iterator[str]:
@@ -181,8 +191,9 @@ def _load_text(load: StoreLoad) -> str:
 
 
 def caveats(results: ScenarioResults) -> Iterator[str]:
-    """Yield what the figures are worth."""
+    """Yield the limits of the measurement, beginning with those of single scenarios."""
     conditions = results.conditions
+    yield from remarks(results)
     yield (
         '"Heard" can come after "switched": the store announces a raise, and gossip holds back its'
         " news of the last upgrade meanwhile. Only the master of master-last and master-killed"
@@ -219,7 +230,7 @@ def comparison(results: ScenarioResults, baseline: ScenarioResults) -> Iterator[
             yield f"The baseline differs in {name}: {old} instead of {new}."
     for scenario in results.scenarios:
         yield f"{scenario.name} against the baseline: {_differences(scenario)}."
-    if any(d.verdict not in _TOLD for one in results.scenarios for d in one.differences):
+    if any(d.verdict not in _CONCLUSIVE for one in results.scenarios for d in one.differences):
         yield (
             "These are the medians of the raises. Where the test cannot tell a difference from"
             " noise, give both runs more --versions, or an idle machine. A difference below a"
@@ -230,7 +241,7 @@ def comparison(results: ScenarioResults, baseline: ScenarioResults) -> Iterator[
 def _differences(scenario: ScenarioResult) -> str:
     told = "; ".join(
         f"{one.moment} after {number_text(one.now_ms)} ms instead of {number_text(one.baseline_ms)}"
-        f" ({one.verdict if one.verdict in _TOLD else 'cannot tell'})"
+        f" ({one.verdict if one.verdict in _CONCLUSIVE else 'cannot tell'})"
         for one in scenario.differences
     )
     return f"the slowest node {told}" if told else "there is nothing to compare with"

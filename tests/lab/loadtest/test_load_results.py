@@ -135,3 +135,14 @@ def test_gossip_that_waits_for_a_faster_raise_is_not_slower(switched, verdict):
 
     compare(results(heard=1, switched=1), now := results(heard=3, switched=switched))
     assert {one.moment: one.verdict for one in now.scenarios[0].differences}["heard"] == verdict
+
+
+def test_the_report_begins_with_its_answer_and_ends_with_its_caveats(run, tmp_path):
+    printed = run("--report", tmp_path / "report.html", steady=USUAL, busy_ms=80)[1]
+    said = " ".join(printed.split())
+    assert said.startswith(
+        "steady: every node switched in 5 raises, and none early. The median node needed 100 ms"
+        " from the last upgrade, and the slowest 110 ms."
+    )
+    for text, table in ((said, "MEDIAN"), ((tmp_path / "report.html").read_text(), "<table>")):
+        assert text.index("the slowest 110 ms") < text.index(table) < text.index("bottleneck")
