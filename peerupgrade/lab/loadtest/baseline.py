@@ -1,13 +1,14 @@
 """Compares a load test with an earlier one, and tells a difference from noise.
 
-The nodes of one raise are all early or all late together, so their times are no independent
+The nodes of one raise are all early or all late together, so their times are not independent
 samples. Each raise therefore counts once, with its slowest node. A rank test compares the raises of
-the two runs. It cannot see that a machine is slower for a whole run, so a difference must also be
-large.
+the two runs. That test would also be significant if the machine were merely a little busier during
+one run, so a difference must be large as well.
 
-With five raises, one hiccup blinds the rank test. But hiccups only add time, so they move neither
-a run's median nor its fastest raise. A larger difference in both of these therefore counts, too,
-except for gossip, whose random rounds can double a time by chance.
+With only five raises, a single slow outlier keeps the rank test from being significant. Outliers
+only add time, so they change neither a run's median nor its fastest raise. A large difference in
+both of those therefore counts even without the rank test. The times of gossip are excepted,
+because its random rounds can double them by chance.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from peerupgrade.base.reading.texts import decode
 from peerupgrade.errors import ConfigError
 from peerupgrade.lab.loadtest.results import MOMENTS, Difference, ScenarioResults
 
-RAISES_MIN = 5  # with fewer on each side, no outcome of the rank test is unlikely enough
+RAISES_MIN = 5  # with fewer raises in each run, the rank test can never be significant
 _CHANCE, _FACTOR, _LEAST_MS = 0.01, 1.25, 5.0
 _MEDIAN_FACTOR = 1.5
 _HINT = "make one with `peerupgrade load-test --scenario all -o json > baseline.json`"
@@ -46,7 +47,7 @@ def read_baseline(path: Path) -> ScenarioResults:
 
 
 def check_comparable(baseline: ScenarioResults, names: Sequence[str], versions: int) -> None:
-    """Raise `ConfigError` if a comparison could not find one of these scenarios slower."""
+    """Raise `ConfigError` if a scenario has too few raises for a slowdown to be detected."""
     known = {one.name for one in baseline.scenarios if len(one.raises) >= RAISES_MIN}
     if versions < RAISES_MIN:
         raise ConfigError(
@@ -67,7 +68,8 @@ def compare(baseline: ScenarioResults, results: ScenarioResults) -> None:
             before, now = earlier[scenario.name].slowest_ms(moment), scenario.slowest_ms(moment)
             if before and now:
                 scenario.differences.append(_difference(moment, before, now))
-        # Gossip is held back once a raise begins, which a faster store makes it do sooner.
+        # Nodes hold back their gossip during a raise. If the raise begins sooner, more of them hear
+        # of the last upgrade only afterwards, which is not a regression.
         if any(one.moment != "heard" and one.verdict == "faster" for one in scenario.differences):
             scenario.differences = [
                 replace(one, verdict="noise") if one.moment == "heard" else one

@@ -25,7 +25,7 @@ _POLLS_PER_CHECK = 10
 
 
 def quiet_s(nodes: int) -> float:
-    """Return for how long switching nodes get no queries, which would take their processor time."""
+    """Return how long the test leaves switching nodes alone, so that it does not slow them down."""
     return 0.2 + nodes / 2_000
 
 
@@ -66,7 +66,7 @@ class Crowd:
 
     @property
     def clock_error_s(self) -> float:
-        """The most by which the time of a mark can be wrong."""
+        """The largest possible error of a time that was read from a worker's clock."""
         return max(worker.error_s for worker in self.workers)
 
     def worker_of(self, name: str) -> WorkerProcess:
@@ -178,9 +178,10 @@ async def gathered(
     whole: bool = False,
     module: str = "peerupgrade.lab.loadtest.worker",
 ) -> AsyncIterator[Crowd]:
-    """Start workers that run `module`, for `count` nodes, and yield them before they have any.
+    """Start worker processes that run `module`, for `count` nodes that `form` creates later.
 
-    `whole` nodes gossip and serve HTTP. In a small cluster, each of those gets its own process.
+    With `whole`, the nodes will gossip and serve HTTP. In a small cluster, each node then gets its
+    own process.
     """
     names = [f"n{number:04}" for number in range(count)]
     alone = whole and count <= ALONE_MAX

@@ -1,8 +1,8 @@
 """The worker process of a scenario, whose nodes can also suffer faults.
 
 Every fault stays inside this process: it drops its own messages, blocks itself or kills itself. So
-a fault works on any host, and never touches the store. A node that a fault has hit notes the mark
-"struck", by which the test knows that the fault has really happened.
+a fault works on any host, and never touches the store. A node that suffers a fault records the
+event "struck", so the test can check that the fault has really happened.
 """
 
 from __future__ import annotations
@@ -45,18 +45,18 @@ from peerupgrade.runtime.driving.driver import Ports
 from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.settings import Settings
 
-_VISIT_S = (0.05, 0.4)  # how long a node of the churn stays
+_VISIT_S = (0.05, 0.4)  # how long a visitor, a short-lived node in `churn`, stays
 
 
 @dataclass(slots=True)
 class Faults:
-    """The faults that await one node in the raise to `version`.
+    """The faults that one node will suffer in the raise to `version`.
 
     Attributes:
         cut_s: If not 0, the node loses the store when it acknowledges the raise, and gets it back
-            so long after its switch.
+            this many seconds after its switch.
         callback_s, block_s: How long its callback takes, and how long it blocks its event loop.
-        last_step: The commit after which the process fails, if this node makes it.
+        last_step: The kind of commit after which the process fails, if this node is the master.
     """
 
     version: str = ""
@@ -93,11 +93,12 @@ class _FaultyStore(StoreFilter):
             return Failed("the test has cut this node off")
         view = self._internals.membership.view if isinstance(request, Attach) else None
         if view is not None and view.record is None:
-            # The store has restarted empty, or else the command has lost this worker and has
-            # cleaned up. Only in the first case may the node restore the keys.
+            # Either the store has restarted without its data, or the command has lost this worker
+            # and deleted the test's keys. In the second case, the node must not write them again.
             await hear_from_command()
         if faults.last_step and isinstance(request, Commit):
-            # The worst case is a raise that needs the next master, as one with hooks does.
+            # Without a decision sent ahead, the raise needs the next master. That is the worst
+            # case, and real raises with hooks are like that.
             request = structs.replace(request, raise_ahead=None)
         reply = await self._store.call(request)
         if isinstance(request, Commit) and request.kind == faults.last_step and type(reply) is Done:
@@ -147,21 +148,22 @@ class FaultWorker(NodeWorker):
         return node
 
     def close(self) -> None:
-        """Delete the state of the cluster's nodes on this host, also that of lost workers."""
+        """Delete the state of all nodes on this host, including those of workers that have died."""
         for home in {Path(node.settings.state_dir).parent for node in self.nodes.values()}:
             shutil.rmtree(home, ignore_errors=True)
 
     async def _check(self, node: Node) -> None:
-        if not _FAULTS[node.settings.name].is_cut:  # or the test itself keeps it from the store
+        # A node that the test has cut off reports a failing store, which is no error of the test.
+        if not _FAULTS[node.settings.name].is_cut:
             await super()._check(node)
 
     async def arm(self, names: list[str], **faults: Any) -> None:
-        """Give the named nodes of this process the fields of `Faults`."""
+        """Schedule faults for the named nodes; the arguments are the fields of `Faults`."""
         for name in self.nodes.keys() & names:
             _FAULTS[name] = Faults(**faults)
 
     async def lead(self, name: str) -> bool:
-        """Let a master in this process hand its role to a node; True if that node has the role."""
+        """Ask a master in this process to resign for `name`; return True if `name` is master."""
         for own, node in self.nodes.items():
             if internals_of(node).connected.core.master.snapshot is not None:
                 if own == name:
@@ -170,9 +172,10 @@ class FaultWorker(NodeWorker):
         return False
 
     async def fail(self, name: str, number: int, within_s: float) -> float | None:
-        """Send this process a signal right after the reply, and return the time of that.
+        """Send a signal to this process right after the reply, and return the current time.
 
-        Unless `within_s` is 0, first wait so long for the node's `last_step`, or else return None.
+        Unless `within_s` is 0, first wait up to that long for the node to commit its `last_step`.
+        If it does not, send no signal and return None.
         """
         has_committed = _FAULTS[name].has_committed
         with suppress(TimeoutError):

@@ -16,7 +16,7 @@ from peerupgrade.errors import ConfigError, UnavailableError
 # Nobody could answer a prompt, and a dead connection must not hang the test.
 SSH = "ssh -T -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10 -- {host}"
 _ANSWER_S = 60.0
-# A login script can print anything around it, also on the same line, such as a terminal's title.
+# A login script can print text around the version, even on the same line, such as a window title.
 _RELEASE = re.compile(r"(\d+\.\d+\.\d+[\w.+]*)\r?\n")
 
 

@@ -33,7 +33,7 @@ _CLOCK_READINGS = 15
 _END_S = 10.0
 _KEEPALIVE_S, _SILENCE_S = 0.5, 30
 _command_heard = asyncio.Event()
-_ANSWER_S, _ANSWER_EACH_S = 120.0, 2.0  # only a worker that hangs takes so long
+_ANSWER_S, _ANSWER_EACH_S = 120.0, 2.0  # the time limit of a request, and its addition per node
 
 Marks: TypeAlias = dict[str, dict[str, float]]  # the times of events, by node and event
 
@@ -63,7 +63,7 @@ class WorkerProcess(Child):
         _keep_alive(self.process)
 
     async def ask(self, do: str, **what: Any) -> Any:
-        """Call the worker's method `do`; its errors and its loss raise `UnavailableError`."""
+        """Call the worker's method `do`. Raise `UnavailableError` if that fails or it has died."""
         reply = None
         async with self._asking:
             self.owes_answer = True
@@ -127,7 +127,7 @@ def _keep_alive(process: asyncio.subprocess.Process) -> None:
 
 
 async def hear_from_command() -> None:
-    """In a worker, wait for new proof that the command has not given this process up."""
+    """In a worker, wait for the next line from the command, which shows that it is still there."""
     _command_heard.clear()
     await _command_heard.wait()
 
@@ -180,12 +180,14 @@ async def _serve_requests(make: type) -> None:
         os._exit(0)
 
     def end_if_abandoned(*_: object) -> None:
-        if not select.select([sys.stdin], [], [], 0)[0]:  # else this process was paused or busy
+        # Unread input means that the command is alive, and that this process was paused or busy.
+        if not select.select([sys.stdin], [], [], 0)[0]:
             end()
 
     class Requests(asyncio.StreamReaderProtocol):
         def data_received(self, data: bytes) -> None:
-            signal.alarm(_SILENCE_S)  # unlike a timer, it interrupts a write that nobody reads
+            # Unlike a timer of the event loop, the alarm also fires while a write to stdout blocks.
+            signal.alarm(_SILENCE_S)
             _command_heard.set()
             super().data_received(data)
 
@@ -196,7 +198,8 @@ async def _serve_requests(make: type) -> None:
     signal.alarm(_SILENCE_S)
     await asyncio.get_running_loop().connect_read_pipe(lambda: Requests(reader), sys.stdin)
     while line := await reader.readline():
-        if line.strip():  # the first newline ends whatever a login script has printed
+        if line.strip():
+            # The leading newline separates the reply from whatever a login script has printed.
             print(f"\n{json.dumps(await _reply(worker, **json.loads(line)))}", flush=True)  # noqa: T201
     end()
 

@@ -9,7 +9,8 @@ from math import ceil, inf
 from typing import Literal
 
 MOMENTS = ("heard", "switched", "confirmed")
-_NOTABLE_MS = 25.0  # even a few nodes compute for most of a raise, but not for so long
+# Even a few nodes compute for most of a raise. That is a bottleneck only if it takes this long.
+_NOTABLE_MS = 25.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +57,7 @@ class Raise:
     """The measurements of one raise.
 
     Attributes:
-        times_ms: For `heard`, `switched` and `confirmed`, the time of each node that got so far.
+        times_ms: For `heard`, `switched` and `confirmed`, the time of each node that got there.
         struck: The nodes that the scenario's fault has hit.
         busy_ms: The longest time that one of the test's processes computed, or waited for a
             processor, until its nodes had switched.
@@ -140,9 +141,10 @@ class Conditions:
         settings: The settings of the nodes that concern a raise.
         round_trip_ms: The time of a PING from the machine of the command to the store.
         clock_offsets_ms: How far the monotonic clock of each host was ahead of the command's.
-        clock_error_ms: The most by which the remaining offsets can have changed a time.
+        clock_error_ms: The largest error of a time that remains after correcting those offsets.
         other_settings: The names of the user's settings that the test has replaced or ignored.
-        adds_gossip: Whether nodes with the user's settings would not gossip between machines.
+        adds_gossip: Whether the test's nodes gossip although the user's own would not do so between
+            machines.
     """
 
     release: str

@@ -18,12 +18,13 @@ from peerupgrade.lab.loadtest.raises import STAGES, bare_raise, one_raise, start
 from peerupgrade.lab.loadtest.results import Times, exceeded
 from peerupgrade.lab.loadtest.store import StoreFacts, is_in_memory, store_place
 
-# Called with what is done now, and the completed share of the test.
+# A callback that gets a description of the current step, and the completed share of the test.
 Progress: TypeAlias = Callable[[str, float], None]
 
-_LOCK_TTL_S = 30.0  # with hundreds of nodes in a process, a short lease would expire
-_FORMING = 0.5  # share of the progress
-_CONNECTIONS_PER_NODE = 2  # for requests and messages, and for the lock once it tried to get it
+_LOCK_TTL_S = 30.0  # with hundreds of nodes in its process, a master renews its lock late
+_FORMING = 0.5  # the share of the progress bar that stands for forming the cluster
+# A node has one connection for requests and broadcasts, and a second once it stands for election.
+_CONNECTIONS_PER_NODE = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,9 +98,10 @@ async def run_load_test(
     Args:
         size: The URL of the store, or "" for a new server on this machine, and the numbers of
             nodes, of versions, and of the processes that share the nodes.
-        so_far: Gets the result after each switch, in case the test ends early.
-        progress: Is told of each step.
-        cleanup: Ends the workers and deletes the keys, once the caller has shown the result.
+        so_far: A list that holds the result up to the latest switch, in case the test ends early.
+        progress: The callback for each step.
+        cleanup: The stack that ends the workers and deletes the keys. The caller closes it after
+            showing the result.
 
     Raises:
         UnavailableError, ConfigError: The store cannot be used.
@@ -171,7 +173,7 @@ def _with_raises(
 
 
 def _nodes_max(before: StoreFacts | None, formed: StoreFacts | None, nodes: int) -> int:
-    """Estimate how many nodes the store allows, from what `nodes` have taken; 0 if unknown."""
+    """Estimate how many nodes fit into the store's connections and memory; 0 if unknown."""
     if before is None or formed is None:
         return 0
     limits = []
@@ -181,6 +183,6 @@ def _nodes_max(before: StoreFacts | None, formed: StoreFacts | None, nodes: int)
     memory_bytes = formed.memory_bytes - before.memory_bytes
     if formed.memory_max_bytes:
         if memory_bytes <= 0 or formed.evicted > before.evicted:
-            return 0  # what the store has freed meanwhile hides what the nodes need
+            return 0  # the store has freed other memory, so the nodes' share is unknown
         limits.append((formed.memory_max_bytes - before.memory_bytes) * nodes // memory_bytes)
     return max(0, min(limits)) if limits else 0

@@ -35,8 +35,8 @@ from peerupgrade.lab.loadtest.upgrade import Upgrade, upgrade
 from peerupgrade.settings import Settings, is_loopback, split_address
 
 WORKER = "peerupgrade.lab.loadtest.faults"
-# The user's settings that apply. Any other one names a node, its program or its real cluster, or
-# would make each raise wait on purpose.
+# The test takes over only these of the user's settings. The others identify a node, its program or
+# its real cluster, or would delay each raise on purpose, as a bake time does.
 _TAKEN = (
     *("lock_servers", "lock_ttl_s", "lease_s", "guard_max_s", "min_replicas", "keyring"),
     *("gossip_between_machines", "quarantine_s"),
@@ -200,7 +200,7 @@ async def _at_rest(place: StorePlace) -> StoreLoad | None:
             await asyncio.sleep(_REST_S)
             if before and (after := await read()):
                 return _load(before, after)
-        await asyncio.sleep(_REST_S)  # the nodes are busy with their return
+        await asyncio.sleep(_REST_S)  # after an outage, the nodes first rejoin, which is no rest
 
 
 def _load(before: StoreFacts, after: StoreFacts) -> StoreLoad:
@@ -215,7 +215,11 @@ def _load(before: StoreFacts, after: StoreFacts) -> StoreLoad:
 
 
 def _in_raise(around: StoreLoad, rest: StoreLoad, took_s: float) -> StoreLoad:
-    """Return the load during a raise, from that of a longer time which was otherwise at rest."""
+    """Estimate the load during a raise that took `took_s`.
+
+    `around` was measured over a longer time, in which the store was otherwise at rest. So all load
+    above that of `rest` is attributed to the raise.
+    """
 
     def rate(mean: float, at_rest: float) -> float:
         return max(mean, at_rest + (mean - at_rest) * around.duration_s / took_s)

@@ -1,8 +1,8 @@
 """The scenarios of the load test: what happens around the upgrade of the last node.
 
-A scenario only causes things; `upgrade.py` measures and checks them. The nodes that a fault hits
-are the first ones of the cluster, and the last one is upgraded last. If a fault would hit a whole
-process, its nodes have the first worker to themselves.
+A scenario only causes a fault; `upgrade.py` measures and checks the raise. Faults hit nodes at the
+beginning of `Crowd.names`, and the node at its end is upgraded last. If a fault affects a whole
+process, as a kill does, the first worker process runs only the nodes that it should hit.
 """
 
 from __future__ import annotations
@@ -47,12 +47,12 @@ class Scenario:
         await crowd.install(crowd.names[-1:], version, crowd.quiet_s)
 
     async def finish(self, _crowd: Crowd, _version: str) -> Marks:
-        """End the fault, and return the marks that the running nodes do not have."""
+        """End the fault, and return any further marks, such as those of nodes that have left."""
         return {}
 
 
 class MasterLast(Scenario):
-    """The raise needs an election first."""
+    """The master restarts last, so the raise needs an election first."""
 
     name = "master-last"
     about = "The master is the last node to restart, as in every rollout."
@@ -86,7 +86,7 @@ class MasterKilled(Scenario):
     failed_s: float | None = field(default=None, init=False)
 
     def apart(self, _nodes: int) -> int:
-        """Keep the master apart."""
+        """Give the master its own process, because that process is killed."""
         return 1
 
     def master(self, crowd: Crowd) -> str:
@@ -94,7 +94,7 @@ class MasterKilled(Scenario):
         return crowd.names[0]
 
     async def prepare(self, crowd: Crowd, version: str) -> None:
-        """Tell the master its last step."""
+        """Tell the master after which commit it will fail."""
         await crowd.ask("arm", names=crowd.names[:1], version=version, last_step=self.step)
 
     async def upgrade_last(self, crowd: Crowd, version: str) -> None:
@@ -145,7 +145,7 @@ class LostBroadcast(Scenario):
     share: float = 0.1
 
     async def prepare(self, crowd: Crowd, version: str) -> None:
-        """Choose nodes that are spread over the cluster, as the victims of a bad switch are."""
+        """Choose nodes from all over the cluster, as a faulty network switch would."""
         names = crowd.names if self.share == 1 else crowd.names[: -2 : round(1 / self.share)]
         await crowd.ask("arm", names=names, version=version, cut_s=CUT_S)
 
@@ -164,7 +164,7 @@ class SlowNodes(Scenario):
     _raises: int = 0
 
     def apart(self, nodes: int) -> int:
-        """Keep the slow nodes apart, so that they block no others."""
+        """Give the slow nodes their own process, so that they block no others."""
         return max(1, nodes // 50)
 
     async def prepare(self, crowd: Crowd, version: str) -> None:
@@ -175,14 +175,14 @@ class SlowNodes(Scenario):
 
 
 class Churn(Scenario):
-    """Visitors come and go. They are checked like all nodes, but give no samples."""
+    """Short-lived nodes, called visitors, come and go. They are checked, but not timed."""
 
     name = "churn"
     about = "Further nodes with the new release keep joining and leaving."
     struck = "added and removed"
 
     def apart(self, _nodes: int) -> int:
-        """Keep the process of the visitors nearly free."""
+        """Leave only one ordinary node in the process that runs the visitors."""
         return 1
 
     async def prepare(self, crowd: Crowd, version: str) -> None:

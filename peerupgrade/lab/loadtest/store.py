@@ -27,7 +27,8 @@ from peerupgrade.errors import PeerUpgradeError
 
 _log = logging.getLogger(__name__)
 
-OUTAGE_S = 60.0  # a test that has begun waits so long for its store; Sentinels wait 30 s by default
+# A running test waits this long for a store that fails. By default, Sentinels need 30 s to react.
+OUTAGE_S = 60.0
 _CONNECTIONS_MAX = 20_000
 _PINGS = 9
 _SECTIONS = ("clients", "memory", "cpu", "stats")
@@ -127,10 +128,10 @@ class StorePlace:
         lasts, which is `lock_ttl_s`.
         """
         lock = RedisLockServer(self._link(), self.mark, ttl_s=lock_ttl_s, is_store=False)
-        # One token for all tries, because one without an answer may still have taken the lock.
+        # All tries use the same token, because a try that timed out may still have taken the lock.
         request = AcquireLock(token_hex(16), ttl_ms=1)
         async with aclosing(lock):
-            for _ in range(_LOCK_TRIES):  # a busy store misses the short time limit of a lock
+            for _ in range(_LOCK_TRIES):  # a busy store may exceed a lock request's short timeout
                 reply = await lock.call(request)
                 if reply.answered:
                     break
@@ -155,7 +156,7 @@ class StorePlace:
     async def meter(self) -> AsyncIterator[Callable[[], Awaitable[StoreFacts | None]]]:
         """Yield a function that reads the facts, or None if the store is down or hides them.
 
-        It keeps one connection, and leaves its own readings out of the counts.
+        The function keeps one connection open, and subtracts its own commands from the counts.
         """
         own_commands = own_bytes = latest = 0
         connection, stack = None, AsyncExitStack()

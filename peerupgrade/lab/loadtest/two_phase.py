@@ -86,9 +86,8 @@ class BareNodes:
         began_s = time.monotonic()
         with redis_errors(self._link.url, "switch the bare nodes"):
             async with asyncio.timeout(_TIMEOUT_S):
-                await self._made[0].connection.ask(
-                    "PUBLISH", self._coordinating, _DONE
-                )  # the last upgrade
+                # This message stands for the last node's report of its upgrade.
+                await self._made[0].connection.ask("PUBLISH", self._coordinating, _DONE)
                 for message in (_PREPARE, _SWITCH):
                     await self._counted.get()
                     coordinator.begin(b"PUBLISH", self._channel, message)

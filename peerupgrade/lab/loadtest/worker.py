@@ -31,8 +31,8 @@ from peerupgrade.runtime.node import Node, internals_of
 from peerupgrade.runtime.resources.connections import Connect
 from peerupgrade.settings import Settings
 
-_PORTION = 50  # of the nodes of one process
-_GROUPS = 15  # in which the gossiping nodes of one process are upgraded
+_PORTION = 50  # so many nodes of one process are started or upgraded at a time
+_GROUPS = 15  # the gossiping nodes of one process are upgraded in this many groups
 _BETWEEN_S = 0.01
 _FAILING_S = 5.0  # a store that does not answer for a shorter time may only be busy
 
@@ -54,11 +54,11 @@ class NodeWorker:
         self._to_switch: set[str] = set()
         self._busy_s = (0.0, 0.0)  # when the upgrade was expected, and when all nodes had switched
         self._endures_s = 0.0  # for how long the store may fail
-        self._failing_s: float | None = None  # when it first did so in this upgrade
-        self._failure = ""  # how it last did so
+        self._failing_s: float | None = None  # when the store first failed in this upgrade
+        self._failure = ""  # the message of its latest failure
         self._witness = ""  # the node that notes the outages
-        self._outage_s = 0.0  # the length of those that have ended in this upgrade
-        self._down_s: float | None = None  # when the current one began
+        self._outage_s = 0.0  # the total length of the outages that have ended in this upgrade
+        self._down_s: float | None = None  # when the current outage began
 
     async def make(
         self,
@@ -87,7 +87,8 @@ class NodeWorker:
                     **settings,
                 )
             )
-        gc.disable()  # it would scan the objects of all nodes, a cost that no real agent has
+        # The garbage collector would scan the objects of all nodes, a cost that no real agent has.
+        gc.disable()
         try:
             portion = len(names) if at_once else 1 if whole else _PORTION
             for at in range(0, len(names), portion):
@@ -148,7 +149,7 @@ class NodeWorker:
         return self._outage_s + (time.monotonic() - self._down_s if self._down_s else 0.0)
 
     async def endure_outages(self) -> None:
-        """Wait for a store that fails from now on, because it is known to have worked."""
+        """From now on, wait if the store fails. Until it has worked once, a failure is an error."""
         self._endures_s = OUTAGE_S
 
     async def is_store_anonymous(self) -> bool:
@@ -301,15 +302,15 @@ class NodeWorker:
         """Return the CPU time of the process."""
         return time.process_time()
 
-    # --- the limit --------------------------------------------------------------------------------
+    # --- the minimal nodes for comparison ---------------------------------------------------------
 
     async def start_bare(self, store: str, cluster: str, nodes: int, home: str) -> None:
-        """Start as many of all the `BareNodes` as this process has real nodes."""
+        """Start one minimal node for each real node here; `nodes` counts those of all processes."""
         if hasattr(self, "_bare"):
             await self._bare.aclose()
         self._bare = BareNodes(store, cluster, nodes)
         await self._bare.start(len(self.nodes), Path(home, str(os.getpid())))
-        gc.freeze()  # otherwise the nodes would be slower beside them
+        gc.freeze()  # or scanning their objects would slow the real nodes down
 
     async def raise_bare(self) -> float:
         """Lead all minimal comparison nodes through one switch; return its monotonic start time."""
