@@ -6,6 +6,7 @@ import asyncio
 import gc
 import logging
 import os
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 
@@ -18,6 +19,8 @@ MOMENTS = ("switched", "confirmed")
 # Callgrind watches for two functions of the C library that nothing else here calls. One resets its
 # count, and the other saves and resets it.
 ZERO, SAVE = os.getpgrp, os.getppid
+_LEASE_S = 30.0
+_LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s %(message)s"
 
 
 class Counted:
@@ -43,13 +46,25 @@ class Counted:
         while self._awaited:
             await asyncio.sleep(0.1)
 
-    async def start_node(self, store: str, cluster: str, home: str) -> None:
-        """Join a cluster of peerupgrade."""
-        logging.getLogger("peerupgrade").setLevel(logging.ERROR)
-        self._node = node = Node(
-            Settings(name="a", installed="1.0", store=store, cluster=cluster, state_dir=f"{home}/a")
-        )
-        node.on_acting(lambda _version, _previous: self._reach("switched"))
+    async def start_node(self, store: str, cluster: str, home: str, is_realistic: bool) -> None:
+        """Join a cluster of peerupgrade, as a plain node or with what a real program adds."""
+        settings = Settings(name="a", installed="1.0", store=store, cluster=cluster, state_dir=home)
+
+        async def switch(_version: str, _previous: str | None) -> None:
+            self._reach("switched")
+
+        async def is_healthy() -> bool:
+            return True
+
+        if is_realistic:
+            logging.basicConfig(filename=f"{home}.log", level=logging.INFO, format=_LOG_FORMAT)
+            self._node = node = Node(replace(settings, lease_s=_LEASE_S))
+            node.on_health(is_healthy)
+            node.on_acting(switch)
+        else:
+            logging.getLogger("peerupgrade").setLevel(logging.ERROR)
+            self._node = node = Node(settings)
+            node.on_acting(lambda _version, _previous: self._reach("switched"))
         await node.__aenter__()
         own = internals_of(node).membership
 

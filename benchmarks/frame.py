@@ -57,7 +57,7 @@ class Goal:
 
     def __str__(self) -> str:
         if self.at_most is not None:
-            return f"{self.figure} <= {self.at_most:g}"
+            return f"{self.figure} <= {self.at_most:,.10g}"
         return f"{self.figure} >= {self.at_least:g}"
 
 

@@ -3,9 +3,12 @@
 Unlike a time, this count does not depend on the speed of the machine or on its other work. One
 member has a process of its own, which runs under Valgrind's Callgrind. The others run at full
 speed. The count begins just before the last upgrade, and includes all threads and libraries of
-that process, but neither the kernel nor the store. Our member is a plain `Node` that saves its
-state in a thread, and is neither the master nor the last node. Its gossip is on, but the others
-have none, because the number of packets depends on time and chance.
+that process, but neither the kernel nor the store. Our member saves its state in a thread, and is
+neither the master nor the last node. Its gossip is on, but the others have none, because the number
+of packets depends on time and chance.
+
+It is counted twice. A plain `Node` has no more features than the other programs. A realistic one
+also has a health check, a lease, an asynchronous callback, and a log that it writes to a file.
 
 Routine work falls into some raises, and into more of them on a busy machine. It only ever adds
 instructions, so the figure is the tenth percentile of the raises.
@@ -34,9 +37,17 @@ from peerupgrade.lab.loadtest.store import StorePlace, store_place
 from peerupgrade.lab.loadtest.upgrade import upgrade
 
 ABOUT = "instructions of one member in a raise, which noise cannot move, beside both peers"
-LASTS = "about 3 min"
+LASTS = "about 4 min"
 TAKES = ("trials",)
-GOALS = (Goal("switched_of_etcd", at_most=1.0),)
+# These ceilings keep the counts from growing unnoticed. They hold for the build of Python that the
+# guide names, and leave 2 % for the spread between runs.
+GOALS = (
+    Goal("peerupgrade_switched_instructions", at_most=745_000),
+    Goal("peerupgrade_confirmed_instructions", at_most=1_395_000),
+    Goal("realistic_switched_instructions", at_most=1_010_000),
+    Goal("realistic_confirmed_instructions", at_most=2_335_000),
+)
+_OURS = {"peerupgrade": "", "realistic": "realistic_"}  # how the names of their ratios begin
 _OTHERS, _TRIALS = 4, 40  # Python has specialised the code after about ten raises
 
 
@@ -46,7 +57,8 @@ async def run(run: Run) -> Figures:
         note("no figures: apt install valgrind")
         return figures
     async with store_place("") as place:
-        await _ours(run, place)
+        for name in _OURS:
+            await _ours(run, place, name)
         await _peer(run, place.home, "redis", place.url)
         if without := etcd.missing():
             note(f"no figures of etcd: {without}")
@@ -71,9 +83,9 @@ async def _counted(run: Run, home: Path, name: str) -> AsyncIterator[WorkerProce
         totals = [sum(counts[at : at + stages]) for at in range(0, len(counts), len(MOMENTS))]
         run.note(f"{name}_{moment}", totals, "instructions")
         run.figures[f"{name}_{moment}_instructions"] = count = percentile(totals, 0.1)
-        if name != "peerupgrade":
-            ours = run.figures[f"peerupgrade_{moment}_instructions"]
-            run.figures[f"{moment}_of_{name}"] = ours / count
+        for member, prefix in () if name in _OURS else _OURS.items():
+            ours = run.figures[f"{member}_{moment}_instructions"]
+            run.figures[f"{prefix}{moment}_of_{name}"] = ours / count
 
 
 def _counts(home: Path, name: str) -> list[int]:
@@ -108,15 +120,18 @@ class _Counting(Scenario):
         await super().upgrade_last(crowd, version)
 
 
-async def _ours(run: Run, place: StorePlace) -> None:
+async def _ours(run: Run, place: StorePlace, name: str) -> None:
     async with (
         gathered(place, _OTHERS, 1, module="peerupgrade.lab.loadtest.faults") as crowd,
-        _counted(run, place.home, "peerupgrade") as member,
+        _counted(run, place.home, name) as member,
     ):
         cluster = await form(crowd, lock_ttl_s=30)  # its master sends few heartbeats
-        await member.ask("start_node", store=place.url, cluster=cluster, home=str(place.home))
+        home, is_realistic = str(place.home / cluster / name), name == "realistic"
+        await member.ask(
+            "start_node", store=place.url, cluster=cluster, home=home, is_realistic=is_realistic
+        )
         await _instrument(member)
-        for trial in run.each(run.trials(_TRIALS), "raises of peerupgrade"):
+        for trial in run.each(run.trials(_TRIALS), f"raises of the member {name!r}"):
             await member.ask("install", version=f"1.{trial + 1}")
             (await upgrade(crowd, f"1.{trial + 1}", _Counting(member))).checked()
             await member.ask("until_counted")
