@@ -11,9 +11,11 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import cycle
 from pathlib import Path
+from typing import Any
 
 from benchmarks.peers import end, next_line
 from peerupgrade.adapters.embedded.address import free_port
@@ -39,52 +41,61 @@ def _installed() -> str | None:
 
 
 class EtcdServer:
-    """An etcd cluster with a single member."""
+    """One server of an etcd cluster. `port` is for its clients."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self.port = free_port()
+        self._peer_url = f"http://127.0.0.1:{free_port()}"
         self.process: asyncio.subprocess.Process
 
-    async def start(self) -> None:
-        """Start the installed etcd, or else the one from conda-forge."""
+    async def start(self, cluster: Sequence[EtcdServer]) -> None:
+        """Start the installed etcd, or else the one from conda-forge, as one of `cluster`."""
         program = _installed() or await asyncio.to_thread(programs.program, _FROM_CONDA)
-        clients, peers = (f"http://127.0.0.1:{port}" for port in (self.port, free_port()))
+        clients, peers = f"http://127.0.0.1:{self.port}", self._peer_url
+        initial = ",".join(map(str, cluster))
         self.process = await asyncio.create_subprocess_exec(
-            program, "--name", "etcd", "--data-dir", str(self._folder / "etcd"),
+            program, "--name", self._folder.name, "--data-dir", str(self._folder),
             "--listen-client-urls", clients, "--advertise-client-urls", clients,
             "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-            "--initial-cluster", f"etcd={peers}", "--initial-cluster-state", "new",
+            "--initial-cluster", initial, "--initial-cluster-state", "new",
             stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.DEVNULL,
         )  # fmt: skip
 
-    async def cluster_version(self) -> str:
-        """Return the cluster version; "" if the member does not answer."""
+    def __str__(self) -> str:
+        return f"{self._folder.name}={self._peer_url}"
+
+    def leads(self) -> bool:
+        """Return whether this server is the leader of a cluster that is ready."""
         try:
-            return await asyncio.to_thread(_cluster_version, self.port)
+            status = self._ask("v3/maintenance/status", b"{}")
+            is_ready = self._ask("version")["etcdcluster"].startswith("3.")
         except (OSError, ValueError):
-            return ""
+            return False
+        return bool(is_ready and status.get("leader") == status["header"]["member_id"])
 
-
-def _cluster_version(port: int) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/version", timeout=1) as answer:
-        return str(json.load(answer)["etcdcluster"])
+    def _ask(self, path: str, body: bytes | None = None) -> Any:
+        url = f"http://127.0.0.1:{self.port}/{path}"
+        with urllib.request.urlopen(url, body, timeout=1) as answer:
+            return json.load(answer)
 
 
 @asynccontextmanager
-async def etcd(*, on_disk: bool = False) -> AsyncIterator[EtcdServer]:
-    """Start a single server, and wait until it answers."""
+async def etcd(servers: int = 1, *, on_disk: bool = False) -> AsyncIterator[EtcdServer]:
+    """Start a cluster, and yield its leader, which answers faster than the other servers."""
     parent = parent_directory(on_disk=on_disk)
-    with tempfile.TemporaryDirectory(prefix="etcd-bench-", dir=parent) as folder:
-        server = EtcdServer(Path(folder))
-        await server.start()
-        try:
-            async with asyncio.timeout(_START_S):
-                while not (await server.cluster_version()).startswith("3."):
-                    await asyncio.sleep(_POLL_S)
-            yield server
-        finally:
-            await end(server.process)
+    async with AsyncExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="etcd-bench-", dir=parent))
+        cluster = [EtcdServer(Path(folder, f"etcd{number}")) for number in range(servers)]
+        for server in cluster:
+            await server.start(cluster)
+            stack.push_async_callback(end, server.process)
+        async with asyncio.timeout(_START_S):
+            for server in cycle(cluster):
+                if await asyncio.to_thread(server.leads):
+                    break
+                await asyncio.sleep(_POLL_S)
+        yield server
 
 
 async def election(server: EtcdServer, ttl_s: int, key: str) -> float:

@@ -12,14 +12,19 @@ import pytest
 from redis.asyncio import Redis
 
 from benchmarks.__main__ import main
+from benchmarks.convergence import measure
 from benchmarks.crowd import gathered
-from benchmarks.frame import Benchmark, Goal, Run, benchmarks, percentile
+from benchmarks.frame import Benchmark, Goal, Options, Run, benchmarks, percentile
 from benchmarks.gossip import _all_failed, _counts, _our_changes, our_cluster
+from benchmarks.replicated import replicated_store
 from benchmarks.results import chance, compare, keep
 from peerupgrade.adapters.embedded.server import EmbeddedServer
+from peerupgrade.adapters.redis.url import parse_store_url
 from peerupgrade.lab.loadtest.crowd import form
 from peerupgrade.lab.loadtest.store import store_place
+from tests.adapters.topologies import port_of
 from tests.support import postgres
+from tests.support.operator_client import operator_client
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -94,6 +99,21 @@ def test_cluster_benchmarks_run_at_a_small_size(tmp_path, capsys, name, options)
 
 
 @pytest.mark.trial
+@pytest.mark.asyncio
+async def test_the_replicated_case_has_distant_sentinels_and_near_replicas():
+    async with replicated_store(0.02) as (place, url):
+        trials = await measure(Run(Options(trials=2)), place, 3, 0.02, sentinels=url)
+        assert len(trials.ms["raise"]) == 2
+        relays = {port for _, port in parse_store_url(url).hosts}
+        for port in relays:
+            async with operator_client(f"redis://127.0.0.1:{port}") as sentinel:
+                others = await sentinel.sentinel_sentinels("main")
+                assert {other["port"] for other in others} == relays - {port}
+                replicas = await sentinel.sentinel_slaves("main")
+                assert [one["master-port"] for one in replicas] == [port_of(place.server)] * 2
+
+
+@pytest.mark.trial
 def test_a_short_platform_meets_its_goals(tmp_path):
     """Nine deploys have every kind of deploy and every fault."""
     assert main(["platform", "--trials", "9", "--check", "--out", str(tmp_path)]) == 0
@@ -131,7 +151,7 @@ MEASURED = {
         "raise_at_floor_sigstop_max_ms",
         "epoch_graceful.*",
     ],
-    "instructions": ["switched_of_redis", "confirmed_of_redis"],
+    "instructions": ["switched_of_redis", "confirmed_of_redis", "realistic_switched_of_redis"],
     "join": ["join_3_median_ms", "join_3_of_bare_loop", "store_commands_per_node_3"],
     "no_pause": ["pause_run_listen_max_ms", "failed_requests_plain"],
     "rest": ["store_commands_s_3", "packets_per_node_s_3", "agent_memory_mib"],
