@@ -10,14 +10,17 @@ from peerupgrade.core.model.hooks import HookPhase, Job
 from peerupgrade.core.model.member import Health, HealthState, MembershipState
 from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.model.ways import in_words
+from peerupgrade.core.raising.abort_hold import with_due_hold
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
-from peerupgrade.core.raising.blockers import all_blockers, raise_blockers
+from peerupgrade.core.raising.blockers import all_blockers, raise_blockers, version_blockers
 from peerupgrade.core.raising.decision_filter import (
     awaited_members,
     may_allow_decision,
     still_awaited,
 )
 from tests.core.builders import V, member, record, snapshot
+from tests.core.programs import PROBATION
+from tests.core.rollouts import at, ended
 from tests.support.values import replace
 
 UPGRADE = UpgradeInProgress("1.0", 900_000)
@@ -343,3 +346,43 @@ def test_a_stopped_member_is_not_to_be_started_with_a_release_that_would_be_refu
     assert [in_words(blocker.ways[:1]) for blocker in blockers if blocker.code == "away"] == [
         action
     ]
+
+
+@pytest.mark.parametrize(("upgrade", "since_ms"), [(UPGRADE, 900_000), (None, 7)])
+def test_an_older_member_is_late_since_the_upgrade_began_or_it_last_changed(upgrade, since_ms):
+    state = snapshot(record(upgrade=upgrade), member("a", changed_at_ms=7), member("b", "2.0"))
+    assert [(one.subject, one.since_ms) for one in version_blockers(state)] == [("a", since_ms)]
+
+
+@pytest.mark.parametrize(
+    ("last", "went_back"),
+    [
+        (ended("1.0", downgrade=True), True),
+        (ended("0.5", downgrade=True), False),
+        (ended("1.0"), False),
+    ],
+)
+def test_after_a_downgrade_the_members_that_it_has_missed_are_named(last, went_back):
+    (blocker,) = version_blockers(
+        snapshot(record(rollout_end=last), member("a"), member("b", "2.0"))
+    )
+    assert blocker.evidence.endswith("; 2.0 is on b") is went_back
+
+
+def test_the_floor_falls_only_after_the_probation_was_withdrawn():
+    held = record(floor=V("2.0"), upgrade=UPGRADE, probation=PROBATION, hold=Hold("ann", "", 1))
+    withdrawn = decide(snapshot(held, member("a", "2.0")))
+    assert (withdrawn.kind, withdrawn.record.floor) == (DecisionKind.PROBATION_WITHDRAWN, V("2.0"))
+    assert decide(snapshot(withdrawn.record, member("a", "2.0", acknowledged_revision=10))) is None
+    assert decide(snapshot(withdrawn.record, member("a", "2.0"))).record.floor == V("1.0")
+
+
+def test_a_rejected_release_is_held_only_if_a_rollout_has_installed_it():
+    rejected = record(rollout_end=ended(aborted=True, given_up=(V("2.0"),)))
+
+    def hold_for(*members):
+        return with_due_hold(snapshot(rejected, *members), 1).hold
+
+    assert hold_for(member("a", "2.0", turn_progress=at())).release == V("2.0")
+    assert hold_for(member("a", "2.0", turn_progress=at(version=V("1.0")))) is None
+    assert hold_for() is None

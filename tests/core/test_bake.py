@@ -6,12 +6,14 @@ from peerupgrade.core.explain.why import find_blockers
 from peerupgrade.core.mastership.deadlines import next_deadline_ms
 from peerupgrade.core.membership.config import NodeConfig
 from peerupgrade.core.membership.reports import reported_health
-from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState
+from peerupgrade.core.model.member import Crash, Health, HealthState, MembershipState, ProcessReport
 from peerupgrade.core.model.record import Bake, LevelBake
 from peerupgrade.core.model.rollout import Rollout
 from peerupgrade.core.model.rollout_options import Strategy
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
+from peerupgrade.core.raising.bake import bake_after_raise, due_bake, due_level_bake, is_baked
 from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.core.raising.level import require_level
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from peerupgrade.core.rollout.timing import is_baking
 from peerupgrade.errors import RefusedError
@@ -188,3 +190,81 @@ def test_a_job_with_an_old_image_is_no_reason_to_deploy_the_old_release(runs, ob
     assert "job joined with the older release 1.0" in blocker.evidence
     assert "deploy 2.0 to whatever still starts with 1.0, such as a cron job" in blocker.remedy
     assert "1.0 again" not in blocker.remedy
+
+
+OVER = replace(BAKE, is_over=True)
+AWAY = new("b", membership=MembershipState.AWAY)
+FAILING = new("b", process=ProcessReport(9, 9))
+LATER_MS = ENDS_MS + 5
+AGAIN = Bake(V("2.0"), LATER_MS, LATER_MS + BAKE_MS)
+
+
+def test_a_time_is_dropped_once_an_older_master_has_raised_the_version():
+    state = snapshot(record("2.0", bake=BAKE), new("a"), member("b", "2.0"))
+    assert due_bake(state, BEGAN_MS, 0) == (None, "")
+
+
+@pytest.mark.parametrize(
+    ("bake", "other", "due"),
+    [
+        (OVER, new("b"), OVER),
+        (None, new("b"), None),
+        (OVER, member("b", "1.0"), AGAIN),
+        (BAKE, member("b", "1.0"), BAKE),
+        (None, member("b", "1.0"), None),
+        (OVER, new("b", health=Health(HealthState.UNHEALTHY, required=True)), OVER),
+        (OVER, FAILING, AGAIN),
+        (BAKE, FAILING, BAKE),
+    ],
+)
+def test_a_disturbance_during_the_raise_starts_the_time_over_once(bake, other, due):
+    state = snapshot(record(floor=V("2.0"), bake=bake), new("a"), other)
+    assert due_bake(state, LATER_MS, 0)[0] == due
+
+
+def test_a_time_that_has_started_over_withdraws_the_floor_unless_a_downgrade_is_undone():
+    assert decide(BEGAN_MS, new(), floor=V("2.0"), bake=BAKE)[0] == [DecisionKind.FLOOR_WITHDRAWN]
+    undoing = decide(BEGAN_MS, new(), floor=V("2.0"), bake=BAKE, downgraded_from=V("2.0"))
+    assert undoing[0][0] is DecisionKind.RAISED
+
+
+@pytest.mark.parametrize("members", [[], [member("a", "2.0")]])
+def test_no_member_is_blamed_if_none_asks_for_the_time_any_longer(members):
+    assert due_bake(snapshot(record(bake=BAKE), *members), BEGAN_MS, 0) == (None, "")
+
+
+def test_failing_requests_are_named_as_the_reason_why_no_time_runs():
+    _, state = decide(BEGAN_MS, new("a"), FAILING)
+    assert [one.code for one in all_blockers(state, BEGAN_MS)] == ["requests_fail"]
+
+
+def test_a_series_of_new_masters_waits_for_a_returning_release_only_once():
+    state = snapshot(record(bake=BAKE), new(), bake_due_ms=ENDS_MS)
+    assert due_bake(state, ENDS_MS + 10_000, ENDS_MS + 9000)[0] == OVER
+    assert due_bake(replace(state, bake_due_ms=0), ENDS_MS + 10_000, ENDS_MS + 9000)[0] == BAKE
+
+
+def test_a_finished_time_vouches_only_for_its_own_version():
+    newer = replace(new(), installed=V("3.0"))
+    assert is_baked(snapshot(record(bake=OVER), new()))
+    assert not is_baked(snapshot(record(bake=OVER), newer))
+    assert is_baked(snapshot(record(floor=V("3.0")), newer))
+    assert is_baked(snapshot(None, newer))
+
+
+def test_the_time_of_a_later_version_goes_on_after_a_raise():
+    later = replace(BAKE, version=V("3.0"))
+    raising = record(floor=V("2.0"), bake=later)
+    assert bake_after_raise(snapshot(raising, new()), raising) == later
+
+
+def test_the_time_of_a_protocol_level_begins_only_when_all_members_are_ready():
+    members = new(highest_level=9), replace(AWAY, highest_level=9)
+    assert due_level_bake(snapshot(record("2.0"), *members), BEGAN_MS) is None
+
+
+def test_a_feature_that_waits_for_the_time_of_its_level_says_how_to_end_that():
+    state = snapshot(record(level_bake=LevelBake(9, 1)), new(highest_level=9))
+    with pytest.raises(RefusedError) as refused:
+        require_level(state, 9, "a freeze")
+    assert "peerupgrade bake end" in refused.value.hint

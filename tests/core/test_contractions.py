@@ -4,12 +4,20 @@ import pytest
 
 from peerupgrade.core.model.holds import Freeze, Hold
 from peerupgrade.core.model.member import Crash, Health, HealthState, ProcessReport, StartupNeed
+from peerupgrade.core.model.migration_notes import NoteState
 from peerupgrade.core.model.notes import SwitchObstacle
 from peerupgrade.core.model.record import Downgrade, SchemaBake
+from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.contractions import contraction_limits
-from peerupgrade.core.raising.schema_bake import announcement, due_schema_bakes
+from peerupgrade.core.raising.schema_bake import (
+    announcement,
+    awaited_schemas,
+    due_schema_bakes,
+    schema_deadlines_ms,
+)
 from peerupgrade.core.rollout.bake_end import EndBake, end_bake
 from tests.core.builders import V, member, record, snapshot
+from tests.core.programs import before, begun, done, hook, note
 
 NEW = announcement("", "new")
 WAITING = {"steps": {NEW: ()}, "failure": SwitchObstacle.DUE_CONTRACTION.value}
@@ -115,3 +123,48 @@ def test_only_a_newer_release_may_have_other_contractions_at_a_raise(installed, 
 def test_it_waits_for_other_members_even_without_a_bake_time(other, reason):
     state = snapshot(record(raised_at_ms=5), member("a", **WAITING), member("b", **other))
     assert reason in look(state).doubt.reason
+
+
+def test_only_a_migration_that_has_finished_without_all_its_work_was_skipped():
+    hooks = done("skipped", done=1, total=2), done("whole", done=2, total=2), hook("running")
+    state = snapshot(record(), OWN, steps=begun(*hooks, before(finished=True)))
+    assert look(state).skipped == {(V("2.0"), "skipped")}
+
+
+def test_a_lost_migration_halts_all_contractions():
+    halt = look(snapshot(record(migration_notes=(note(NoteState.LOST),)), OWN)).halt
+    assert halt.reason == "the migration 'fill' for 2.0 may have yet to run"
+
+
+def test_failing_requests_need_an_operator():
+    failing = member("b", process=ProcessReport(9, 9))
+    doubt = look(snapshot(BAKING, OWN, failing, now_ms=50)).doubt
+    assert (doubt.reason, doubt.needs_operator) == ("9 of 9 requests have failed on b", True)
+
+
+@pytest.mark.parametrize(
+    ("setback", "reason"),
+    [("", "no raise has shown"), ("keeps crashing", "started over: the release keeps crashing")],
+)
+def test_the_wait_says_whether_the_time_has_started_over(setback, reason):
+    baking = record(schema_bakes=(SchemaBake(NEW, 0, 0, setback=setback),))
+    assert reason in look(snapshot(baking, OWN, now_ms=50)).doubt.reason
+
+
+def test_only_the_contractions_of_a_waiting_member_are_awaited():
+    waiting = member("a", **(WAITING | {"steps": {NEW: (), "migration": ()}}))
+    other = member("b", steps={announcement("orders", "old"): ()})
+    assert awaited_schemas(snapshot(record(), waiting, other)) == {NEW}
+
+
+def test_the_master_begins_an_entry_and_renews_it_three_times_while_it_is_valid():
+    def decide(the_record, now_ms):
+        state = snapshot(the_record, member("a", bake_ms=60_000, **WAITING))
+        return next_decision(state, now_ms, MasterKnowledge()), list(schema_deadlines_ms(state))
+
+    began, _ = decide(record(), 0)
+    assert (began.kind, began.record, began.is_routine) == (DecisionKind.BAKE_BEGAN, BAKING, True)
+    assert decide(BAKING, 9999) == (None, [10_000, 30_000])
+    renewed, _ = decide(BAKING, 10_000)
+    assert renewed.kind is DecisionKind.BAKE_WATCHED
+    assert renewed.record.schema_bakes == (SchemaBake(NEW, 0, 10_000),)

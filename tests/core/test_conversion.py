@@ -2,12 +2,13 @@
 
 import pytest
 
+from peerupgrade.core.data.completion import ConversionWatch, is_data_pending
 from peerupgrade.core.data.converter import Converter
 from peerupgrade.core.data.pace import Pace
-from peerupgrade.core.data.progress import conversion_progress, target_format
+from peerupgrade.core.data.progress import conversion_progress, shown_progress, target_format
 from peerupgrade.core.messages.effects import CallStore, ConvertDocuments, SetTimer
 from peerupgrade.core.messages.inputs import ObservedLatency
-from peerupgrade.core.messages.replies import NoShare, Share
+from peerupgrade.core.messages.replies import Audited, NoShare, Share
 from peerupgrade.core.messages.requests import Conversion, Origin, StoredDocument
 from peerupgrade.core.messages.timers import Timers
 from peerupgrade.core.model.collections import CollectionView, Parked
@@ -17,6 +18,7 @@ from peerupgrade.core.model.record import UpgradeInProgress
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers
 from tests.core.builders import V, member, record, snapshot
+from tests.core.programs import documents, reader
 from tests.support.values import replace
 
 NOTES = {"notes": (V("1.0"), V("2.0"))}
@@ -255,3 +257,87 @@ def test_the_target_is_the_newest_format_of_the_acting_version():
 
 def test_there_is_no_progress_without_a_record():
     assert conversion_progress(snapshot(None), 0) == []
+
+
+def test_an_unchanged_record_does_not_restart_the_conversion():
+    machine = Machine()
+    machine.reconcile()
+    assert machine.reconcile() == []
+    assert not machine.core.is_due(None)
+
+
+def test_a_converter_that_has_stopped_ignores_its_timer_and_its_batch():
+    machine = Machine()
+    machine.reconcile()
+    machine.reply(Share("", "5", (("k", OLD),)))
+    machine.reconcile(replace(SETTLED, data=V("2.0")))
+    assert machine.core.resume(2.0) == machine.converted() == []
+
+
+def test_a_batch_is_returned_once_and_only_to_its_own_request():
+    machine = Machine()
+    machine.reconcile()
+    machine.reply(Share("", "5", (("k", OLD),)))
+    first = machine.call
+    assert machine.core.converted(1.0, first - 1, DONE, 0.001, REST) == []
+    assert len(machine.converted()) == 1
+    assert machine.converted() == []
+    assert machine.core.replied(1.0, first, Share("", "5", (("k", OLD),))) == []
+
+
+def test_a_collection_with_a_format_of_an_unknown_version_is_left_to_others():
+    machine = Machine()
+    machine.reconcile()
+    (pause,) = machine.reply(Share("", "5", (("k", replace(OLD, format="unknown")),)))
+    assert isinstance(pause, SetTimer)
+
+
+def test_the_master_scans_each_part_until_a_scan_finds_nothing_older():
+    parts = documents({"2.0": 1}, "notes 0") | documents({"2.0": 1}, "notes 1")
+    state, watch = (
+        snapshot(SETTLED, reader("a", "2.0", "2.0"), collections=parts),
+        ConversionWatch(),
+    )
+    watch.snapshot_read(state)
+    scanned = []
+    for older in (1, 0, 0):
+        scanned.append(watch.next_request(state, 1, 3, "token").collection)
+        watch.collection_audited(scanned[-1], Audited(True, older))
+    assert scanned == ["notes 0", "notes 0", "notes 1"]
+    assert watch.next_request(state, 1, 3, "token") is None
+
+
+@pytest.mark.parametrize("known", [["1.0", "2.0"], []])
+def test_a_collection_with_parked_documents_or_without_a_codec_is_not_scanned(known):
+    notes = documents({"1.0": 1}, parked={"k": Parked("1.0", "broken", 1)} if known else {})
+    state, watch = (
+        snapshot(SETTLED, reader("a", "2.0", *known), collections=notes),
+        ConversionWatch(),
+    )
+    watch.snapshot_read(state)
+    assert watch.next_request(state, 1, 3, "token") is None
+    assert len(all_blockers(state, 1)) == 1
+
+
+def test_no_data_is_pending_in_a_store_that_is_not_verified():
+    assert is_data_pending(snapshot(SETTLED))
+    assert not is_data_pending(snapshot(SETTLED, identity="restarted"))
+    assert not is_data_pending(snapshot(None))
+
+
+def test_a_collection_with_only_skipped_documents_is_still_shown():
+    collections = documents({"1.0": 4}) | documents({}, "tags", skipped=1) | documents({}, "empty")
+    shown = shown_progress(snapshot(SETTLED, collections=collections))
+    assert [(one.collection, one.share) for one in shown] == [("notes", 0), ("tags", 1)]
+    for unformed in (snapshot(one, collections=collections) for one in (None, record(None))):
+        assert shown_progress(unformed) == conversion_progress(unformed, 1) == []
+
+
+@pytest.mark.parametrize(
+    ("converted", "started_at_ms", "remaining_s"),
+    [(2, 1000, 8), (0, 1000, None), (2, 0, None), (2, 5000, None)],
+)
+def test_the_remaining_time_needs_a_measured_speed(converted, started_at_ms, remaining_s):
+    notes = documents({"1.0": 4}, converted=converted, started_at_ms=started_at_ms)
+    (progress,) = conversion_progress(snapshot(SETTLED, collections=notes), 5000)
+    assert progress.remaining_s == remaining_s

@@ -174,3 +174,19 @@ def test_a_rejected_release_gets_its_own_hold_unless_a_downgrade_holds_it(earlie
     held = with_own_hold(replace(record(), rollout_end=end), earlier)
     due = with_due_hold(snapshot(held, brought("a")), 1000)
     assert (owners(due), due.rollout_end.was_held) == (left, True)
+
+
+@pytest.mark.parametrize("the_record", [None, record(identity="another server")])
+def test_no_hold_is_changed_in_a_store_that_is_not_verified(the_record):
+    with pytest.raises(RefusedError, match="not verified"):
+        change_holds(snapshot(the_record), SetHold("ann", "backup"))
+
+
+def test_a_release_succeeds_after_the_hold_of_an_abort_has_ended_by_itself():
+    assert change_holds(snapshot(record(hold_lapsed=True)), ReleaseHold("ann")).hold is None
+
+
+def test_an_order_drops_the_holds_that_have_expired():
+    expired = snapshot(record(hold=Hold("bob", "deploy", 1, 2)))
+    request = change_holds(expired, SetHold("ann", "backup"))
+    assert [hold.by for hold in request.hold_list.holds] == ["ann"]

@@ -4,7 +4,7 @@ import pytest
 
 from peerupgrade.adapters.memory_store import StoreState, execute
 from peerupgrade.core.data.migration_tracking import due_notes
-from peerupgrade.core.data.progress import due_hooks, has_both_kinds
+from peerupgrade.core.data.progress import HookProgress, begun_hooks, due_hooks, has_both_kinds
 from peerupgrade.core.messages.effects import RunHooks, StopHooks
 from peerupgrade.core.messages.replies import Done, View
 from peerupgrade.core.messages.requests import SaveHook
@@ -15,7 +15,7 @@ from peerupgrade.core.model.record import CompletedUpgrade, UpgradeInProgress
 from peerupgrade.core.planning.plan import make_plan
 from peerupgrade.core.planning.request import PlanRequest
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
-from peerupgrade.core.raising.blockers import all_blockers
+from peerupgrade.core.raising.blockers import all_blockers, hook_blockers
 from peerupgrade.core.raising.downgrade import obstacles
 from tests.core.builders import V, member, record, snapshot
 from tests.core.test_master import began, read, requested
@@ -300,3 +300,33 @@ def test_the_run_of_a_command_before_a_downgrade_does_not_count():
 def test_a_failed_hook_does_not_block_the_plan_of_its_fix():
     view = at(raising(), state(failure="no room"))
     assert make_plan(view, PlanRequest(V("2.1"), current_blockers=all_blockers(view, 0))).ok
+
+
+@pytest.mark.parametrize(
+    ("hook", "share"), [(state(1, 4), 0.25), (state(), 0), (state(1, 4, finished=True), 1)]
+)
+def test_the_share_of_a_hook_is_known_from_its_total_or_its_end(hook, share):
+    assert HookProgress(hook, None).share == share
+
+
+@pytest.mark.parametrize(
+    ("the_record", "hook", "counts"),
+    [
+        (settled(), state(phase="migration", saved_at_ms=0), True),
+        (raising(announced_steps=(("before", V("2.0")),)), state(saved_at_ms=0), True),
+        (raising(), replace(state(), name="before_command #1"), True),
+        (raising(), replace(state(version="1.5"), name="before_command #1"), False),
+        (raising(floor_at_ms=990_001), state(version="1.5"), False),
+    ],
+)
+def test_only_progress_that_no_present_release_has_announced_can_be_left_over(
+    the_record, hook, counts
+):
+    assert begun_hooks(at(the_record, hook)) == [hook] * counts
+
+
+def test_the_blocker_of_a_migration_says_what_stops_it():
+    (paused,) = hook_blockers(at(settled(pause=Hold("ann", "peak", 1))), 1)
+    assert paused.evidence.endswith("; paused by ann: peak")
+    mixed = snapshot(settled(), member("a", "2.0", steps=HAS), member("b", "2.0", steps=COMMANDS))
+    assert hook_blockers(mixed, 1)[0].evidence.endswith("but no master can run both")

@@ -311,3 +311,8 @@ def test_a_missing_partition_delays_whatever_depends_on_data():
     assert next_decision(lowering, 1, MasterKnowledge()) is None
     lowers = next_decision(replace(lowering, partitions=("x", "y", "z")), 1, MasterKnowledge())
     assert lowers.kind is DecisionKind.LOWERED
+
+
+def test_neighbouring_partitions_that_are_missing_share_one_blocker():
+    state = snapshot(record(partitions=4), member("a"), partitions=("", "", "x", ""))
+    assert [one.subject for one in all_blockers(state, 1)] == ["0-1", "3"]

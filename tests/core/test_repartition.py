@@ -31,13 +31,18 @@ from peerupgrade.core.messages.requests import (
     StoredDocument,
     Write,
 )
+from peerupgrade.core.model.member import MembershipState
 from peerupgrade.core.model.partitions import partition_of
 from peerupgrade.core.model.record import Downgrade, Repartition
 from peerupgrade.core.model.schemes import parse_version as V  # noqa: N812
 from peerupgrade.core.raising.acting import DecisionKind, MasterKnowledge, next_decision
 from peerupgrade.core.raising.blockers import all_blockers, conversion_blockers
 from peerupgrade.core.raising.downgrade import obstacles
-from peerupgrade.core.raising.repartition import ChangePartitions, change_partitions
+from peerupgrade.core.raising.repartition import (
+    ChangePartitions,
+    change_partitions,
+    may_close_writes,
+)
 from peerupgrade.errors import ConfigError, RefusedError
 from tests.core.builders import member, record, snapshot
 from tests.support.values import replace
@@ -372,3 +377,23 @@ def test_without_records_or_answers_there_is_nothing_to_move():
     assert not MoveWatch().is_complete(silent)
     assert MoveWatch().is_complete(replace(silent, unmoved={}))
     assert not MoveWatch().is_complete(snapshot(ANNOUNCED, member("a"), unmoved={}))
+
+
+@pytest.mark.parametrize(
+    "changes", [{"settled_revision": 4}, {"downgrade": Downgrade(V("0.5"), "ann", "", 1)}]
+)
+def test_writes_stay_open_while_the_acting_version_changes(changes):
+    assert not may_close_writes(replace(ANNOUNCED, **changes))
+
+
+def test_neither_a_member_on_standby_nor_a_late_one_delays_the_next_phase():
+    standby = member("b", acknowledged_revision=9, membership=MembershipState.STANDBY)
+    assert decided(ANNOUNCED, members=[standby]).kind is DecisionKind.WRITES_CLOSED
+    assert (
+        decided(CLOSED, members=[member("b", acknowledged_revision=9)]).kind is DecisionKind.MOVING
+    )
+
+
+@pytest.mark.parametrize("unmoved", [None, {}])
+def test_no_move_is_requested_while_no_part_is_known_to_be_left(unmoved):
+    assert MoveWatch().next_request(1.0, snapshot(MOVING, unmoved=unmoved)) is None
