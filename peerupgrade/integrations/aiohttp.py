@@ -51,7 +51,7 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
     """
     internals = internals_of(node)
     cleanup = Cleanup(app)
-    prefixes: list[str] = []  # known once the application runs
+    prefixes: list[str] = []  # the mount prefix, which is known once the application runs
 
     async def run(_: web.Application) -> AsyncIterator[None]:
         internals.expect_reported_startup()  # mutant: aiohttp startup
@@ -82,7 +82,8 @@ def add_node(app: web.Application, node: Node, *, unguarded: Container[str] = ()
 
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
-        upgrade = request.headers.get(hdrs.UPGRADE)  # others, such as h2c, are ignored by aiohttp
+        # aiohttp ignores other upgrades than WebSockets, such as h2c, so those are plain requests.
+        upgrade = request.headers.get(hdrs.UPGRADE)
         is_websocket = upgrade is not None and upgrade.strip().lower() == "websocket"
         if is_websocket or (unguarded != () and is_unguarded(request)):
             return await handler(request)
@@ -109,7 +110,8 @@ async def _stoppable() -> AsyncIterator[None]:
         async with until_stop_signal():
             yield
     except ToldToStopError:
-        if servers.is_gunicorn():  # it ends all its workers if one of them fails to boot
+        # gunicorn ends all its workers if one of them fails to boot, so this worker exits quietly.
+        if servers.is_gunicorn():
             raise SystemExit from None
         raise
 
@@ -117,7 +119,7 @@ async def _stoppable() -> AsyncIterator[None]:
 async def _operate(
     node: Node, _app: web.Application, *, follows_contexts: bool
 ) -> AsyncIterator[None]:
-    """Wait until the callbacks have reached what the contexts so far have opened."""
+    """Repeat the `on_acting` callbacks after earlier contexts, and wait until the node may serve."""
     if follows_contexts:
         await internals_of(node).connected.driver.runner.tell_version_again()
     async with _stoppable():
@@ -162,14 +164,15 @@ async def _counted(answers: Answers, request: web.Request, handler: Handler) -> 
         response: Any = await handler(request)
         if isinstance(response, web.StreamResponse):
             status = response.status
-        elif response is not None:  # an outer middleware may turn it into a response
+        elif response is not None:  # an outer middleware may turn the value into a response
             status = HTTPStatus.OK
         return cast("web.StreamResponse", response)
     except web.HTTPException as error:
         status = error.status
         raise
     except (ConnectionError, asyncio.CancelledError):
-        if request.writer.output_size:  # the client has left a stream
+        # A client that disconnects during a streamed response shows no failure of the program.
+        if request.writer.output_size:
             status = HTTPStatus.OK
         raise
     finally:

@@ -12,8 +12,8 @@ Expansions, and the backfills that fill the new columns, run before the acting v
 all programs still use the old columns. Contractions are the last migrations: they run after every
 member has confirmed the new version, when nothing uses the old columns any longer.
 
-The database records how far it has got, and that record counts, whatever the store remembers. The
-package `sql` has the parts.
+The database records which revisions have run. That record decides, whatever the store remembers.
+The implementation is in the package `sql`.
 """
 
 from __future__ import annotations

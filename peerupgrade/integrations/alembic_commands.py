@@ -51,7 +51,7 @@ from peerupgrade.integrations.sql.labels import (
 from peerupgrade.integrations.sql.ledger import DUE, OWN_TABLES, Ledger, Note, clusters
 from peerupgrade.tricks.alembic_hooks import wrap_run_migrations, wrap_with_first_directory
 
-if TYPE_CHECKING:  # this module is loaded while Alembic is
+if TYPE_CHECKING:  # this module is imported while Alembic is still being imported
     from alembic.operations.ops import UpgradeOps
     from alembic.runtime.migration import MigrationContext, RevisionStep, StampStep
     from alembic.runtime.plugins import Plugin
@@ -94,7 +94,7 @@ def setup(plugin: Plugin | None = None) -> None:
         return
     try:
         wrap_with_first_directory(_run_command)
-    except Exception as error:  # noqa: BLE001 - or no project could import Alembic
+    except Exception as error:  # noqa: BLE001 - an error would make `import alembic` fail
         log.info("The plugin of peerupgrade is not active (%r): call its setup() in env.py", error)
 
 
@@ -164,7 +164,11 @@ def _prepare_command(context: MigrationContext, stack: ExitStack) -> _Command:
 def _repeats_as_a_whole(
     context: MigrationContext, scripts: ScriptDirectory, connection: Connection
 ) -> bool:
-    """Return True if a change of a column can free its locks only with all earlier revisions."""
+    """Return True if all revisions must be repeated together when a table is locked.
+
+    That is so if the caller owns the transaction, and a revision replaces or removes a column. Such
+    a change can then release its locks only by rolling back the earlier revisions, too.
+    """
     from peerupgrade.integrations.sql.transactions import is_autocommit, may_commit
 
     if may_commit(context) or is_autocommit(connection):
@@ -242,7 +246,7 @@ def _upgrade_steps(
 
 
 def _has_tables(context: MigrationContext, steps: list[RevisionStep]) -> bool:
-    """Return True if the revisions concern a table that is older than all of them."""
+    """Return True if a labelled revision mentions a table that the database already has."""
     connection = _connection(context)
     tables = set(inspect(connection).get_table_names()) if connection is not None else set()
     labelled = (footprint_of(step.revision) for step in steps if is_labelled(step.revision))
@@ -257,7 +261,7 @@ def _without_wrong_labels(
     *args: Any,
     **options: Any,
 ) -> list[RevisionStep]:
-    """Refuse a pending revision whose label is meant for us, even if it is the project's first."""
+    """Refuse a pending revision with a faulty label, even if the project has no correct one yet."""
     steps = usual(*args, **options)
     for step in steps:
         is_wrong = False
@@ -269,7 +273,7 @@ def _without_wrong_labels(
 
 
 def _is_meant(context: MigrationContext, scripts: ScriptDirectory, script: Script) -> bool:
-    """Return True if what a revision has of a label is not there for another purpose."""
+    """Return True if a revision's `release` or `phase` seems to be meant for peerupgrade."""
     if not has_phase(script) and not has_release(script):
         return False
     footprint = footprint_of(script)
@@ -328,7 +332,7 @@ def _is_ahead(scripts: ScriptDirectory, heads: Any, connection: Connection) -> b
     later, reached = ledger.trace(heads, {script.revision for script in scripts.walk_revisions()})
     traced = {name for name in later if ledger.get(Note.PARENTS, name) is not None}
     if traced == later and not reached.issuperset(scripts.get_heads()):
-        return False  # the project has gone another way, as after `git revert`
+        return False  # the project's history has diverged, as after `git revert`
     recorded = dict.fromkeys(traced, EXPAND) | dict(ledger.phases)
     return all(recorded.get(name) in (EXPAND, DUE) for name in later)
 

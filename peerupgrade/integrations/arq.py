@@ -79,7 +79,9 @@ class NodeJobs:
                 unfinished.
         """
         job_id = options["_job_id"] = options.get("_job_id") or uuid4().hex
-        async with self._node.guard() as version:  # until arq has the job: see `Backlog.forget`
+        # The guard lasts until arq has the job. Otherwise the upgrade could settle in between, and
+        # `Backlog.forget` would take the job for a dropped one.
+        async with self._node.guard() as version:
             headers = options[_HEADERS] = {VERSION: version}
             if self._backlog is not None:
                 kept_s = _kept_s(redis, options)
@@ -141,7 +143,7 @@ class NodeJobs:
         """
         while True:
             await asyncio.sleep(_FORGET_S)
-            with suppress(PeerUpgradeError, RedisError):  # then it is tried again
+            with suppress(PeerUpgradeError, RedisError):  # the next round tries again
                 await backlog.forget(functools.partial(_is_kept, redis))
 
     async def _wait(self, context: _Context) -> None:
@@ -149,7 +151,8 @@ class NodeJobs:
         try:
             await self._node.wait_operating(patient=True)
         except (SuspendedError, asyncio.CancelledError):
-            context[_WORKER_STOPS] = True  # an error here would end the worker before its node
+            # Raising here would end the worker without stopping its node, so `_guard` raises later.
+            context[_WORKER_STOPS] = True
 
     def _guard(self, function: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         @functools.wraps(function)

@@ -22,7 +22,8 @@ from peerupgrade.tricks.stop_signals import noticing_stop_signals
 Message: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[Message]]
 Send: TypeAlias = Callable[[Message], Awaitable[None]]
-Application: TypeAlias = Callable[[Any, Any, Any], Awaitable[None]]  # each framework has own types
+# Each framework has its own types for the arguments.
+Application: TypeAlias = Callable[[Any, Any, Any], Awaitable[None]]
 
 log = logging.getLogger("peerupgrade")
 
@@ -76,7 +77,7 @@ class NodeMiddleware:
                 lifespan = _Lifespan(self._node, receive, send, stops_node=self._stops_node)
                 await lifespan.run(self._app, scope)
             finally:
-                self._has_lifespan = False  # tests may go on without these events
+                self._has_lifespan = False  # a test may send further requests without lifespan events
             return
         starting = None if self._has_lifespan else self._start()
         if scope["type"] != "http" or (self._unguarded != () and self._is_unguarded(scope)):
@@ -84,7 +85,8 @@ class NodeMiddleware:
             return
         if starting is not None and not starting.done():
             await asyncio.wait([starting], timeout=_START_S)
-            if self._internals.process.lifetime.is_preparing:  # the node is admitted meanwhile
+            # The node is admitted, so its guard would pass, but the database is not ready yet.
+            if self._internals.process.lifetime.is_preparing:
                 await _send_unavailable(send)
                 return
         name, guards = f"{scope['method']} {scope['path']}", self._internals.process.lifetime.guards
@@ -105,7 +107,9 @@ class NodeMiddleware:
             nonlocal status, has_answered
             if message["type"] == "http.response.start":
                 status = message["status"]
-            elif not has_answered:  # a stream sends its status before it has done any work
+            # A stream sends its status before it has done any work, so the answer counts only with
+            # the first part of its body.
+            elif not has_answered:
                 has_answered = True
                 answers.count(status)
             await send(message)
@@ -161,7 +165,7 @@ class NodeMiddleware:
             starting.set_result(None)
             raise await self._node.wait_ended()
         except PeerUpgradeError as error:
-            log.error("requests get the status 503: %s", error)  # noqa: TRY400 - it says all
+            log.error("requests get the status 503: %s", error)  # noqa: TRY400 - no traceback
             starting.cancel()
             await self._node.kill()
             await asyncio.sleep(_RETRY_S)
@@ -246,7 +250,7 @@ class _Lifespan:
         except Exception as error:
             if self._has_answered or self._startup is None:  # mutant: ASGI error
                 raise
-            # By raising before it reads any event, an application says that it knows no lifespans.
+            # An application that raises before it reads any event does not support lifespan events.
             is_clear = "lifespan" in str(error)
             log.log(
                 logging.INFO if is_clear else logging.WARNING,
@@ -255,7 +259,7 @@ class _Lifespan:
                 error,
                 exc_info=not is_clear,
             )
-        if not self._has_answered:  # it knows nothing of lifespans, as those of Django
+        if not self._has_answered:  # the application, like Django's, has no lifespan support
             await self._answer({"type": "lifespan.startup.complete"})
             await self._receive_shutdown()
             await self._answer({"type": "lifespan.shutdown.complete"})

@@ -145,7 +145,7 @@ class Backlog:
         """Stop tracking the job with these headers, because it is done or could not be sent.
 
         Returns:
-            False if the store could not be told. Then `ttl_s` ends the record.
+            False if the store could not be told. The record then expires after `ttl_s`.
         """
         try:
             if KEY in headers:
@@ -268,7 +268,7 @@ class Backlog:
 
     def _is_older_than(self, version: str) -> Callable[[str], bool]:
         parse = self._node.scheme.parse
-        # A job has no version if an ephemeral node sent it before it knew one.
+        # A job has no version if an ephemeral node sent it before it knew the acting version.
         return cache(lambda other: not other or parse(other) < parse(version))
 
 

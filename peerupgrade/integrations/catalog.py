@@ -75,7 +75,8 @@ _STANDBYS = """
     SELECT 1 FROM pg_stat_replication
     WHERE application_name NOT IN ('pg_basebackup', 'pg_receivewal') AND NOT EXISTS (
         SELECT FROM pg_replication_slots WHERE active_pid = pid AND slot_type = 'logical')"""
-# Splits SQL as the catalog prints it. A text, a type or a function is then unlike any column.
+# Splits SQL as the catalog prints it. The token of a string, a cast or a function keeps its quotes,
+# colons or parenthesis, so that it cannot be mistaken for the name of a column.
 _TOKEN = re.compile(r"""'[^']*'|(?:::)?(?:(?:"[^"]*")+|\w+)\(?""")
 
 PUBLICATION, SUBSCRIPTION = "publication", "subscription"

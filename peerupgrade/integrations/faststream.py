@@ -149,7 +149,7 @@ def _split(cmd: PublishCommand) -> list[PublishCommand]:
     commands = []
     for place, body in enumerate(cmd.batch_bodies):
         single: Any = copy(cmd)
-        if hasattr(cmd, "key_for"):  # those of Kafka may have a key each
+        if hasattr(cmd, "key_for"):  # in Kafka, each message of a batch may have its own key
             single.key = cmd.key_for(place)
             single.key_for = lambda _index, own=single: own.key
         single.batch_bodies = (body,)

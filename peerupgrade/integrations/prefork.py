@@ -83,4 +83,4 @@ def _lock(directory: Path) -> bool:
         return False
     _locks.append(FileIO(file, closefd=False))
     keep_from_forks(_locks[-1])
-    return True  # the file stays open, and with it the lock
+    return True  # the file stays open, so that the lock is kept

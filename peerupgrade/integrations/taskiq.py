@@ -68,7 +68,8 @@ class NodeMiddleware(TaskiqMiddleware):
         super().__init__()
         self._node = node
         self._backlog = backlog
-        # By the task that runs them. If taskiq drops one of these, its guards end with it.
+        # The guards of the running jobs, by their asyncio task. If taskiq drops a task, its guards
+        # end with it.
         self._guards: WeakKeyDictionary[Any, list[_Guard]] = WeakKeyDictionary()
         self.sources: Sequence[ScheduleSource] = ()  # of the broker's scheduler
         self._forgetting: asyncio.Task[None] | None = None
@@ -94,8 +95,9 @@ class NodeMiddleware(TaskiqMiddleware):
             backlog.watch(functools.partial(_read_redis_queues, broker))
 
         async def forget(message: BrokerMessage) -> None:
+            # The scheduler repeats a job that it could not send, so such a job keeps its record.
             # mutant: job unsent
-            if _SCHEDULED not in message.labels:  # the scheduler sends it again
+            if _SCHEDULED not in message.labels:
                 await backlog.remove(message.labels)
 
         on_failed_send(broker, forget)
@@ -151,7 +153,9 @@ class NodeMiddleware(TaskiqMiddleware):
         time at which the job is due, or None for a repeating schedule.
         """
         if at is None:
-            async with self._node.guard() as operating:  # or the scheduler could forget it too soon
+            # The guard lasts until the schedule is stored. Otherwise `_forget_deleted` could take
+            # the schedule for a deleted one.
+            async with self._node.guard() as operating:
                 version = labels.get(VERSION, operating)
                 if self._backlog is not None:
                     await self._backlog.add_schedule(task, version)
@@ -179,8 +183,9 @@ class NodeMiddleware(TaskiqMiddleware):
             return await self._backlog.add(labels[VERSION], due_in_s=due_in_s)
         for _, running in self._guards.get(asyncio.current_task(), ()):
             if running.get(KEY) == labels[KEY]:
+                # The job is sent again, so the end of this attempt must not delete its record.
                 # mutant: job retry
-                running.clear()  # the job is sent again, so its end is not the end of the job
+                running.clear()
         await self._backlog.fail(labels, due_in_s=due_in_s)
         return {}
 
@@ -239,7 +244,7 @@ async def _read_redis_queues(broker: Any) -> QueuedJobs:
                 else waiting_in_list(client, queue, grows_left=True)
             ):
                 labels = {}
-                with suppress(Exception):  # no worker can read it either
+                with suppress(Exception):  # a message that no worker can read counts as unlabelled
                     labels = broker.formatter.loads(message).labels
                 yield queue, labels
 

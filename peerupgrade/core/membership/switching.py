@@ -181,7 +181,6 @@ def incompatibility(config: NodeConfig, record: ClusterRecord) -> str:
     if installed < record.floor:
         acts = "is about to act" if record.is_raising else "acts"
         return f"the cluster {acts} at {record.floor}, and it has {installed}"
-    # Its own name was forgotten while it was frozen or cut off, and must not count as active (R60).
     disputed = disputed_version(record.scheme, config.scheme)
     # The cluster may have replaced a name in the list of versions while this node was frozen or cut
     # off. The node's own name for that position must not count as active (R60).

@@ -42,7 +42,8 @@ class Processes:
             requires = ("celery.worker.consumer.tasks:Tasks",)
             _timer: Any = None
 
-            def start(self, consumer: Any) -> None:  # again for each connection to the broker
+            # Celery calls this method again for each new connection to the broker.
+            def start(self, consumer: Any) -> None:
                 # The timer may have a thread of its own, which must not use the connection.
                 self._timer = consumer.timer.call_repeatedly(
                     _LOOK_S, consumer.call_soon, (watch, consumer)
@@ -83,13 +84,16 @@ class Processes:
         self._node.startup_done()
 
     def _start_beat(self, sender: Any, **_: Any) -> None:
-        # In `worker --beat`, the name of a node that is not ephemeral is taken by the worker.
+        # In `worker --beat`, the worker has already joined under the node's name. So the beat can
+        # start a node of its own only if that node is ephemeral.
         if sender.app is self._app and (self._node.settings.ephemeral or not self._is_worker):
             self._start("celery beat")
             if not self._is_worker:
                 signals.before_task_publish.disconnect(self._end_refused_beat)
                 signals.before_task_publish.connect(self._end_refused_beat)
-                self._tasks.connect()  # after that receiver, so that it records no task in vain
+                # Receivers run in the order of their connection. A refused beat must end before its
+                # task is recorded in the backlog.
+                self._tasks.connect()
 
     def _start(self, program: str) -> None:
         if not self._internals.process.has_started:
@@ -113,7 +117,8 @@ class Processes:
             raise WorkerShutdown(1)
         was_paused, self._is_paused = self._is_paused, not self._may_serve()
         if self._is_paused:
-            consumer.task_consumer.cancel()  # each time, because a new connection consumes again
+            # This is repeated in every round, because a new connection starts consuming again.
+            consumer.task_consumer.cancel()
             if not was_paused:
                 reason = self._internals.process.gate_state().reason
                 _log.warning("This worker takes no tasks while its node may not serve: %s", reason)

@@ -9,7 +9,7 @@ store is down or slow, the caller goes on without it. Records that are left over
 are deleted when the store returns, since each would hold an upgrade back for a day.
 
 For the same reason, a record must not outlast a send that has failed. Celery has no signal for
-that. But a send has failed if its thread goes on to something else without having confirmed it.
+such a failure. So a send counts as failed if its thread goes on without having confirmed it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,11 @@ _T = TypeVar("_T")
 
 
 class _Write(Struct):
-    """Adds a record if it has no key, renews it if it has a version, and otherwise deletes it."""
+    """A change of the backlog.
+
+    Without a `key`, it adds a record. With a `key` and a `version`, it renews that record. With a
+    `key` alone, it deletes the record.
+    """
 
     key: str = ""
     version: str | None = None
@@ -99,7 +103,8 @@ class Records:
         self._unconfirmed[_sender()] = outcome.key
         if not self._withdraws_at_exit:
             self._withdraws_at_exit = True
-            atexit.register(self._withdraw_all)  # only now, so that it runs before the node stops
+            # Exit handlers run in reverse order, so this late one runs before the node stops.
+            atexit.register(self._withdraw_all)
         return {KEY: outcome.key}
 
     def confirm(self) -> None:
@@ -127,7 +132,8 @@ class Records:
             self._write(_Write(headers[KEY]))
 
     def _write(self, write: _Write) -> _Outcome:
-        if self._backlog is None or self._node.settings.standalone:  # it has no upgrades
+        # A standalone node has no upgrades that could wait for a task.
+        if self._backlog is None or self._node.settings.standalone:
             return _Outcome()
         try:
             if self._is_child and self._relay is not None:

@@ -33,7 +33,9 @@ from peerupgrade.runtime.program.answers import SERVER_ERROR
 _log = logging.getLogger("peerupgrade")
 
 _OK = 200
-_PUT_BACK_S = 0.2  # the worker may fetch the task again until it has stopped consuming
+# The pause before a task is put back. Until the worker has stopped consuming, it may fetch the same
+# task again at once.
+_PUT_BACK_S = 0.2
 
 
 @dataclass
@@ -59,7 +61,11 @@ class Tasks:
         self._has_warned = False
 
     def connect(self) -> None:
-        """Receive the signals, in place of any earlier object, because they name no application."""
+        """Connect to Celery's signals, and replace the receivers of any earlier `Tasks` object.
+
+        The signals do not say which application they belong to, so only one object may receive
+        them.
+        """
         for signal, receiver in (
             (signals.before_task_publish, self._label),
             (signals.after_task_publish, self._confirm),
@@ -82,7 +88,8 @@ class Tasks:
             run.is_sent_again = True
             headers.update(run.headers)
             self._records.renew(run.headers, due_in_s)
-        elif headers.get("retries") and VERSION in headers:  # for a child that has died
+        # The main process of a worker retries a task whose child process has died.
+        elif headers.get("retries") and VERSION in headers:
             self._records.renew(_own_headers(headers), due_in_s)
         else:
             for name in (VERSION, KEY):  # the sender may have copied the headers of another task
@@ -96,14 +103,16 @@ class Tasks:
         self._records.confirm()
 
     def _version_to_send(self, name: str, run: _Run | None, stack: ExitStack) -> str | None:
-        if run is not None and name in _followers(run):  # the first sender wrote its arguments
+        # The arguments of a later task in a chain or chord were written by the first sender.
+        if run is not None and name in _followers(run):
             return run.headers.get(VERSION)
         try:
             return stack.enter_context(self._node.guard_sync(f"sending {name}"))
         except PeerUpgradeError:
             gate_state = internals_of(self._node).process.gate_state()
             if gate_state.last is not None:
-                return gate_state.last.version.text  # gates keep their last answers, too
+                # A node that may not serve still behaves as its last version, and so do its gates.
+                return gate_state.last.version.text
             if not self._has_warned:
                 self._has_warned = True
                 _log.warning(
@@ -147,7 +156,7 @@ class Tasks:
         """Raise `UnavailableError` if a task shows that this worker has missed a raise.
 
         An ephemeral node serves without the store, and so cannot learn that it would be refused.
-        A node that has the store does run such a task: that is left over from a downgrade.
+        A node that reaches the store does run such a task, which is then left from a downgrade.
         """
         internals = internals_of(self._node)
         process, installed = internals.process, internals.installed
@@ -166,16 +175,19 @@ class Tasks:
         _current.set(None)
         with run.guard:
             self._records.withdraw()
-            # A retry is no success either, or it would hide a task that fails at every attempt.
+            # A retry is not counted. As a success, it would hide a task that fails at every
+            # attempt.
             if state in (states.SUCCESS, states.FAILURE) and not run.is_sent_again:
                 is_expected = state == states.SUCCESS or isinstance(retval, tuple(task.throws))
                 self._count(_OK if is_expected else SERVER_ERROR)
-            # Without a state, the process is being ended. Its parent knows what follows from that.
+            # Without a state, the process is being ended, and its parent deals with the record in
+            # `_end_killed`.
             if state is not None and not run.is_sent_again and not _is_requeued(task, retval):
                 self._records.remove(run.headers)
 
     def _count(self, status: int) -> None:
-        # It begins only now, because a request that takes minutes counts as hung, but a task may.
+        # The task is counted as begun only at its end. A request that takes minutes counts as hung,
+        # but a task may well take that long.
         answers = internals_of(self._node).answers
         answers.begin()
         answers.count(status)
@@ -188,7 +200,7 @@ class Tasks:
     def _end_killed(self, sender: Task, task_id: str, exception: Exception, **_: Any) -> None:
         """End a task whose process has died, or was killed at the time limit."""
         if _current.get() is not None or isinstance(exception, Reject):
-            return  # `_end` sees these
+            return  # `_end` handles a task that ran in this process, or was rejected
         if (request := self._received.pop(task_id, None)) is None:
             return
         self._count(SERVER_ERROR)
@@ -220,7 +232,7 @@ def _is_requeued(task: Task, result: object) -> bool:
 
 
 def _followers(run: _Run) -> Iterator[str]:
-    """Yield the names of the tasks that have travelled inside the message of a running task."""
+    """Yield the names of the tasks that a running task's message carries, such as its chain."""
     request = run.request
     left = [request.chain, request.chord, request.callbacks, request.errbacks]
     if run.task.name.startswith("celery."):  # such as the task that waits for a chord

@@ -93,13 +93,14 @@ class _Counted:
 
     def __exit__(self, _kind: object, error: object, _trace: object) -> None:
         self._answers.count(self._status)
-        if isinstance(error, SystemExit) and is_failure(error):  # gunicorn's WORKER TIMEOUT
+        # gunicorn ends a worker in this way if its request has timed out.
+        if isinstance(error, SystemExit) and is_failure(error):
             self._answers.expect_no_more()
 
 
 def _unavailable(node: Node, error: SuspendedError) -> HttpResponse:
     if not node.is_running and internals_of(node).process.gate_state() == NOT_STARTED:
-        raise error  # a status would hide this mistake in the set-up
+        raise error  # the status 503 would hide that nobody has started the node
     body = "This server does not operate at the moment. Try again, or ask another one.\n"
     return HttpResponse(body, "text/plain", status=503, headers={"Retry-After": "1"})
 

@@ -18,7 +18,10 @@ _UNDEFINED = ("42P01", "42703")  # the errors of PostgreSQL for a missing table 
 
 
 def check_models(database: str) -> None:
-    """Raise `RefusedError` if an app with other migrations cannot read or insert its rows."""
+    """Raise `RefusedError` if this release could not read or insert the rows of a model.
+
+    Only those apps are checked whose migrations differ from the ones that the database has applied.
+    """
     connection = connections[database]
     history = History(connection)
     later = dict(sorted(history.unknown()))

@@ -54,7 +54,10 @@ def not_null_columns(connection: Any, table: str) -> set[str]:
 
 
 def mere_writers(connection: Any, table: str) -> list[tuple[str, bool]]:
-    """Return each role of PostgreSQL that uses a table but may not alter it, and if it is ours."""
+    """Return the roles of PostgreSQL that use a table but may not alter it.
+
+    Each comes with a flag that says whether it is the role of this connection.
+    """
     return _ask(connection, _MERE_WRITERS, [connection.ops.quote_name(table)])
 
 
@@ -93,7 +96,7 @@ def casualties(connection: Any, dropped: set[Place]) -> str:
 
 
 def asking(connection: Any) -> catalog.Ask:
-    """Return the function with which the shared inspection runs its queries."""
+    """Return the function through which `integrations.catalog` uses a connection."""
     return partial(_ask, connection)
 
 

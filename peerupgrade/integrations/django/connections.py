@@ -57,20 +57,22 @@ def migration_lock(connection: Any, *, locks_row: bool = True) -> Iterator[bool]
     # After `migrate --prune`, the first row may be a postponed one, which the migration deletes.
     lasting = f"CASE WHEN app NOT LIKE '{ROW_PREFIX}%' THEN id END"
     first = f"id = (SELECT COALESCE(MIN({lasting}), MIN(id)) FROM django_migrations)"  # noqa: S608
-    if connection.vendor == "sqlite":  # it has only one writer, so the migration's own must do
+    # SQLite allows only one writer, so the lock is taken on the migration's own connection.
+    if connection.vendor == "sqlite":
         with connection.constraint_checks_disabled(), transaction.atomic(connection.alias):
             _execute(connection, f"UPDATE django_migrations SET app = app WHERE {first}")  # noqa: S608
             yield True
         return
     with closing(connection.copy()) as holder:
-        holder.settings_dict["OPTIONS"].pop("pool", None)  # it may have only one connection
+        holder.settings_dict["OPTIONS"].pop("pool", None)  # the pool may have only one connection
         holder.set_autocommit(False)
         is_held = True
         if holder.vendor == "postgresql":
             # A lasting snapshot would keep a concurrent index waiting for this transaction.
             _execute(holder, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             if is_held := _execute(holder, _TRY_LOCK) > 0:
-                # If a pooler has no other session for the migration, this one is given up.
+                # A pooler may have no second session for the migration. This timeout then ends the
+                # session of the lock, so that the migration does not wait for itself.
                 _execute(holder, "SET LOCAL idle_in_transaction_session_timeout = '5s'")
                 _execute(connection, "SELECT 1")
                 _execute(holder, "SET LOCAL idle_in_transaction_session_timeout = 0")

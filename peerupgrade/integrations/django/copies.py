@@ -56,7 +56,9 @@ class Code:
             if isinstance(one, migrations.RunPython | migrations.RunSQL):
                 self._search(one.code if isinstance(one, migrations.RunPython) else one.sql)
             self._use(type(one).__module__)
-        if not self._is_obscure:  # or there would be classes of anything, not only of constants
+        # In code that cannot be searched completely, `_classes` may hold any class, and not only
+        # those of constants.
+        if not self._is_obscure:
             self._search_methods()
 
     def mentions(self, *names: str) -> bool:
@@ -126,7 +128,7 @@ class Code:
                 self._search(repr(value))  # such as F("price")
 
     def _search_methods(self) -> None:
-        """Search the methods of constants that the code names, and then those that these name."""
+        """Search the methods of constants that the code names, and any further methods they name."""
         searched: set[tuple[type, str]] = set()
         while named := {
             (kind, name): attribute

@@ -36,7 +36,7 @@ def has_db_default(field: Any) -> bool:
 
 
 def has_shared_default(field: Any) -> bool:
-    """Return whether a field has a default that may be given to many rows, unlike a token."""
+    """Return whether a field has a default that many rows may share, unlike a random token."""
     if field.unique:
         return False
     if _is_clock(field):
@@ -44,7 +44,7 @@ def has_shared_default(field: Any) -> bool:
     if not field.has_default():
         return bool(field.blank and field.empty_strings_allowed and not field.null)
     if not (samples := _samples(field)):
-        return True  # it looks something up, such as a row to refer to
+        return True  # the default needs the database, as for a row to refer to
     return samples[0] is not None and _are_alike(*samples)
 
 
@@ -167,7 +167,9 @@ class _Editor(BaseDatabaseSchemaEditor):
 
     def _outdates(self, default: str, old: Any, new: Any) -> bool:
         is_retyped = family(old, self.connection) != family(new, self.connection)
-        is_call = re.match(r"[\w.]+\(", default)  # the project's own, such as gen_random_uuid()
+        # A function call, such as gen_random_uuid(), is the project's own default, and may give
+        # each row another value.
+        is_call = re.match(r"[\w.]+\(", default)
         # mutant: unique default
         must_differ = (new.unique and not old.unique) or (is_token(new) and not is_token(old))
         return is_retyped or bool(must_differ and not is_call)
@@ -175,7 +177,8 @@ class _Editor(BaseDatabaseSchemaEditor):
     def abandon(self, model: Any, field: Any) -> list[Dependent]:
         """Choose the default of a column that is about to allow NULL because its field is gone.
 
-        If no choice suits the new release, change nothing, and return what is in the way.
+        If every choice could make an insert of the new release fail, change nothing, and return the
+        checks and indexes that would reject the insert.
         """
         place = Place(model._meta.db_table, field.column)
         default = self._default_for_old_release(place, field)
@@ -186,12 +189,13 @@ class _Editor(BaseDatabaseSchemaEditor):
         self._wanted[place] = default
         if not default and column_default(self.connection, *place):
             self._set_default(model, field, None)
-            if self.connection.vendor == "sqlite" and field.null:  # Django sees no change
+            # The column allows NULL already, so Django would not rebuild the table by itself.
+            if self.connection.vendor == "sqlite" and field.null:
                 self._remake_table(model)
         return []
 
     def foresee(self, model: Any, field: Any, is_gone: Callable[[str], bool]) -> list[Dependent]:
-        """Return what will be in the way of `abandon`, apart from what is gone by then."""
+        """Return the restrictions that would block `abandon`, except those that are removed first."""
         place = Place(model._meta.db_table, field.column)
         with_null, with_default = (
             [one for one in restrictions(self.connection, place, sql) if not is_gone(one.name)]
@@ -200,7 +204,7 @@ class _Editor(BaseDatabaseSchemaEditor):
         return with_default and with_null
 
     def _default_for_old_release(self, place: Place, field: Any) -> str | None:
-        """The old release still reads a removed column, and may not expect None there."""
+        """Return the default for a removed column, where the old release may not expect None."""
         if field.unique:
             return None
         if not has_db_default(field):
@@ -271,7 +275,7 @@ class _Editor(BaseDatabaseSchemaEditor):
         if (value := self.effective_default(field)) is None:
             return None
         if not _samples(field) and not _are_alike(field.get_default(), field.get_default()):
-            return None  # a token that is checked against the database
+            return None  # the default queries the database, and differs for each row
         if self.connection.vendor == "sqlite":
             return str(self.quote_value(value))
         return str(self.connection.ops.compose_sql("%s", [value]))

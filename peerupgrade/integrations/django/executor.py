@@ -35,7 +35,7 @@ class Executor(MigrationExecutor):
         super().__init__(connection, progress)
         self.loader = History(connection)
         self._is_pre_deploy, self._warn, self._deploy = is_pre_deploy, warn, Deploy()
-        self._is_fake = is_fake  # Django does not pass the option on if its own plan is empty
+        self._is_fake = is_fake  # Django does not pass `--fake` on if its own plan is empty
 
     def migration_plan(self, targets: Any, clean_start: bool = False) -> Any:
         """Return Django's plan. Before a deploy, postpone operations in it, and name its hazards.
@@ -123,7 +123,8 @@ def _refusal(findings: list[PlannedHazard], hastened: list[Postponed]) -> Iterat
     for remedy, alike in groupby(findings, lambda one: one.hazard.remedy):
         yield from (*dict.fromkeys(f"  {one}" for one in alike), f"    {remedy}")
     if any(is_noop(one.operation) for one in findings):  # mutant: skip setting
-        # A setting would also let every other installation skip the release.
+        # `MIGRATION_STAGES_OVERRIDE` is not offered here, because it would let every other
+        # installation skip the release, too.
         yield "Or stop the old release, and run plain `migrate`."
         return
     if denials := {one.hazard.denial for one in findings} - {""}:

@@ -126,7 +126,8 @@ class OldRelease:
         if new.null or has_db_default(new) or new.db_returning or getattr(new, "generated", False):
             return True
         if old and not old.null and family(old, self.connection) == family(new, self.connection):
-            return is_token(old) or not is_token(new)  # it was judged when it became required
+            # The column was already required, and was checked then. Only a new token is a hazard.
+            return is_token(old) or not is_token(new)
         if isinstance(new, models.OrderWrt):
             return True  # Django adds it with the default 0
         for one in flattened(operation):

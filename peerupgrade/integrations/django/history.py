@@ -47,7 +47,8 @@ class History(MigrationLoader):
             if key in self.applied_migrations and f"{ROW_PREFIX}{migration}" in recorded:
                 self._restore(migration)
         for key, squashed in self.replacements.items():
-            # Squashing optimizes a removed field away, so the originals have to speak for it.
+            # A squashed migration may omit a field that was added and removed. If that removal
+            # still waits, the operations of the original migrations are used instead.
             parts = [self.disk_migrations.get(tuple(part)) for part in squashed.replaces]
             if key in self.graph.nodes and all(parts) and _waiting_in(parts):
                 squashed.operations = [one for part in parts for one in part.operations]
@@ -67,7 +68,7 @@ class History(MigrationLoader):
                     migration.operations[index] = postponed
 
     def _find_reused_names(self) -> None:
-        """Note which subjects of each operation come up again later, in one pass."""
+        """Note which subjects of each operation are changed or added again by later operations."""
         steps = [(_original(one), m.app_label) for m in self.ordered for one in m.operations]
         relatives = {model for step in steps for model in inheriting(*step)}
         self._added_after: dict[int, set[Subject]] = {}
@@ -171,7 +172,8 @@ class History(MigrationLoader):
         if operation.is_prepared and (
             operation.alias or id(operation.operation) not in self._changed_after
         ):
-            # Its place in the history does not matter, so the history is not replayed for it.
+            # No later operation changes the same subject, so the present state can be used, and the
+            # history need not be replayed.
             self._present = self._present or self.state()
             before = excerpt(self._present, operation.model)
             operation.remainder.state_forwards(operation.key[0], self._present)

@@ -1,4 +1,4 @@
-"""What can be read off an operation of a migration: its subjects and its stage."""
+"""Inspects an operation of a migration: what it changes (its subjects), and its stage."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def stage_of(migration: Any) -> str:
 
     if stage := getattr(migration, "stage", None) or configured("MIGRATION_STAGES_OVERRIDE"):
         return _name(stage)
-    # A fallback is for mixed migrations. django-syzygy itself adds PRE_DEPLOY for every package.
+    # MIGRATION_STAGES_FALLBACK applies only to a migration with operations of both stages. Its
+    # value PRE_DEPLOY is ignored, because django-syzygy itself sets that for every package.
     late = {isinstance(one, REMOVALS) or own_stage(one) == AFTER for one in migration.operations}
     is_late = len(late) == 2 and _name(configured("MIGRATION_STAGES_FALLBACK")) == AFTER
     return AFTER if is_late else ""
@@ -62,7 +63,10 @@ def _name(stage: Any) -> str:
 
 
 def labels(operations: Iterable[Any]) -> Iterator[str]:
-    """Yield a name for each operation. It is stored, and survives the insertion of other kinds."""
+    """Yield a name for each operation, under which it is stored.
+
+    A name stays the same if operations of another kind, or on another field, are inserted.
+    """
     seen: Counter[str] = Counter()
     for operation in operations:
         names = (str(getattr(operation, name, "")).lower() for name in ("model_name", "name"))
@@ -72,14 +76,17 @@ def labels(operations: Iterable[Any]) -> Iterator[str]:
 
 
 def is_opaque(operation: Any) -> bool:
-    """Return whether an operation runs code or SQL whose effect cannot be read off it."""
+    """Return whether an operation runs code or SQL, whose effect Django's state does not show."""
     if isinstance(operation, migrations.SeparateDatabaseAndState):
         return any(map(is_opaque, operation.database_operations))
     return not isinstance(operation, FieldOperation | IndexOperation | ModelOperation)
 
 
 def is_noop(operation: Any) -> bool:
-    """Return whether an operation does nothing. "Move data" orders its releases with such ones."""
+    """Return whether an operation does nothing.
+
+    The guide's recipe for moving data uses such operations to keep its releases in order.
+    """
     return getattr(operation, "code", None) is migrations.RunPython.noop
 
 

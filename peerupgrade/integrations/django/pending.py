@@ -45,7 +45,7 @@ class Migration:
 
     Attributes:
         key: The label of its app, and its name.
-        release: Its attribute of that name; "" if it has none.
+        release: The migration's attribute `release`; "" if it has none.
         follows: The pending migrations that it depends on.
         needs: The pending migrations that must run before it.
         obstacle: Why it must not run, whatever the cluster allows.
@@ -95,9 +95,9 @@ def post_deploy_migrations(database: str) -> list[Migration]:
 
 
 def removed_but_mapped() -> list[str]:
-    """Return what the migrations remove but this process uses. The database is not asked."""
+    """Return the removed tables and columns that this process still maps, without a query."""
     history, removed = History(None), set()
-    state = history.state()  # without a database, it is empty
+    state = history.state()  # without a database, the state is empty
     for migration in history.ordered:
         for operation in migration.operations:
             removed |= freed_by(operation, migration.app_label, state)
@@ -128,18 +128,22 @@ def _is_left_by_syzygy(migration: Any) -> bool:
 
     try:
         return not is_installed() and bool(must_post_deploy_migration(migration))
-    except AmbiguousStage:  # its `migrate --pre-deploy` refuses the migration by name
+    except AmbiguousStage:  # django-syzygy's `migrate --pre-deploy` reports this migration
         return False
 
 
 def read_pending(database: str) -> list[Migration]:
-    """Return the migrations that the database lacks in part or in whole, each after its needs."""
+    """Return the migrations that the database lacks in part or in whole, dependencies first."""
     history = History(connections[database])
     return [*_partly_applied(history), *_unapplied(history), *_abandoned(history)]
 
 
 def _abandoned(history: History) -> Iterator[Migration]:
-    """Yield the waiting work that this release lacks, although it has a later migration."""
+    """Yield the postponed operations that were deleted from the project while they waited.
+
+    An operation counts as deleted if this release lacks it, but has a migration of the same app
+    that was applied later.
+    """
     rows = MigrationRecorder(history.connection).applied_migrations()
     unknown = history.unknown().intersection(rows) - {one.row for one in history.waiting()}
     known = [rows[key] for key in history.disk_migrations if key in rows]

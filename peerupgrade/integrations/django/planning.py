@@ -194,7 +194,7 @@ class _Rehearsal:
             labels(migration.operations), migration.operations, strict=True
         ):
             if type(operation).__name__ == "PostAddField":
-                continue  # with it, django-syzygy drops a default under Django 4.2
+                continue  # this operation of django-syzygy would drop a default that must stay
             postponed = self._postpone(migration, label, operation)
             if postponed and (hazards := self._hasten(postponed)) is not None:
                 self.hastened.append(postponed)
@@ -271,7 +271,7 @@ class _Rehearsal:
         return [restricted(place, rules)] if rules else []
 
     def _is_undone(self, finding: PlannedHazard) -> bool:
-        """Return whether a hazard is over at the end of its transaction, and so never met."""
+        """Return whether a hazard ends within its transaction, so that the old release is safe."""
         hazard = finding.hazard
         if not finding.migration.atomic:
             return False
@@ -326,7 +326,7 @@ class _Rehearsal:
         return any(overlap(own, one.subjects) for one in self.waiting)
 
     def _can_prepare(self, migration: Any, operation: Any) -> bool:
-        """Return whether an operation takes away something that is in use, and can do so later."""
+        """Return whether an operation removes or restricts something in use, and can be postponed."""
         app = migration.app_label
         model = self._model(app, operation)
         if not model or not isinstance(operation, (*REMOVALS, migrations.AlterField)):
@@ -344,7 +344,8 @@ class _Rehearsal:
         if isinstance(operation, migrations.AlterField):
             new = operation.field
             return is_used and old.null and not (new.null or new.many_to_many or new.primary_key)
-        if old.primary_key:  # it cannot allow NULL, so it stays only if its whole table goes
+        # A primary key cannot allow NULL, so its removal can wait only if the whole model goes.
+        if old.primary_key:
             return is_used and (app, model.name_lower) not in self._history.project_state().models
         return is_used and can_abandon(old)
 
@@ -393,7 +394,8 @@ class _Rehearsal:
         return not ancestors.isdisjoint(self._history.applied_migrations)
 
     def _advance(self, app: str, operation: Any, postponed: Postponed | None) -> list[Hazard]:
-        # While a model moves to another app, its twin has the same table, and would hide a change.
+        # While a model moves to another app, both apps have a model for the same table. The other
+        # model, its twin, would hide a change of that table.
         models, own = self._state.models, {one[:2] for one in subjects(operation, app) if one.part}
         tables = {table_of(models[key]) for key in own & models.keys()}
         twins = [".".join(key) for key in models.keys() - own if table_of(models[key]) in tables]
@@ -428,7 +430,7 @@ class _Rehearsal:
     ) -> Postponed | None:
         """Return a waiting operation that cannot change places with this one."""
         if postponed and isinstance(operation, REMOVALS) and not postponed.alias:
-            return None  # every name stays in the state
+            return None  # a removal that waits frees no name, so its order does not matter
         loses_name = any(isinstance(one, RENAMES + REMOVALS) for one in flattened(operation))
         # mutant: skipped release
         if (loses_name or is_opaque(operation)) and (code := self._code_before(migration)):
@@ -442,7 +444,7 @@ class _Rehearsal:
             for one in self.waiting:
                 if any(subject.part and subject[:2] == key for subject in one.subjects):
                     return one
-        # After a preparation, only the names of fields and models are still in the way.
+        # An operation that was prepared blocks only those that remove, rename or create a name.
         is_naming = loses_name or any(
             isinstance(one, migrations.CreateModel) for one in flattened(operation)
         )
@@ -452,7 +454,7 @@ class _Rehearsal:
     def _needed_for_tables(
         self, migration: Any, operation: Any, before: Schema, hazards: list[Hazard]
     ) -> Postponed | None:
-        """Find a waiting operation that holds a name which is taken now, or prepares the data."""
+        """Return a waiting operation that must run first, to free a name or to prepare the data."""
         if hazards and (code := self._code_before(migration)):
             return code[0]
         taken = {

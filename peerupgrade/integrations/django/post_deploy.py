@@ -7,7 +7,7 @@ release which still needs the old schema is gone:
   post-deploy migrations that it depends on, because every member has had those at least as long.
 - A whole bake time in which all members have had the same post-deploy migrations
   (`core/raising/contractions.py`). This covers a migration that names no release, and one for which
-  no hook is due, as at the adoption or on a new store.
+  no hook is due, as in the first deploy with peerupgrade, or on a new store.
 
 Only a raise makes the cluster refuse the old release. So each start also checks that the database
 still has what the models map.
@@ -49,7 +49,9 @@ _log = logging.getLogger("peerupgrade")
 _PREFIX = "post-deploy-"
 _CHECK_S = 5.0
 _PAUSE_S = 2.0
-_FILL_SHARE = 0.1  # of the time, for all members together; each search for NULL reads a whole table
+# The share of the time that all members together may spend on searching for NULL. Each search reads
+# a whole table.
+_FILL_SHARE = 0.1
 _FILL_PAUSE_MAX_S = 60.0
 
 
@@ -70,7 +72,7 @@ class PostDeploy:
         self._add(*await in_database_thread(self._read))
 
     def register_late(self) -> None:
-        """Add them to a node that already runs. A mistake in the set-up does not stop it."""
+        """Add the hooks and the database to a running node. A faulty set-up is only logged."""
         if self._node.settings.standalone:
             return
         try:
@@ -125,11 +127,13 @@ class PostDeploy:
             elif (release, self.name) in limits.skipped:  # mutant: skipped migration
                 reason = "its hook was skipped. Apply it with `manage.py migrate`"
                 waits.append(_named(migration, Wait(reason, needs_operator=True)))
-            elif release is None and limits.data < installed:  # it may belong to that version
+            # A migration that names no release may belong to the installed version.
+            elif release is None and limits.data < installed:
                 waits.append(_named(migration, Wait(f"the upgrade to {installed} is not complete")))
             elif release is None or release <= limits.data:
                 due.append(migration)
-            elif migration.sets_not_null or migration.obstacle:  # its hook comes too late for these
+            # An obstacle or a pending NOT NULL is reported now, and not only when the hook runs.
+            elif migration.sets_not_null or migration.obstacle:
                 wait = migration.obstacle or Wait(f"the upgrade to {release} is not complete")
                 waits.append(_named(migration, wait))
         waits.insert(0, await self._run(due, limits.halt or limits.doubt))
@@ -165,7 +169,8 @@ class PostDeploy:
                 raise DataError(wait.reason)
             await context.save({"note": wait.reason})
             await asyncio.sleep(_PAUSE_S)
-        await context.save(None, done=1, total=1)  # see `ContractionLimits.skipped`
+        # The hook reports its work as done, because it would otherwise count as skipped.
+        await context.save(None, done=1, total=1)
 
     async def _run_release(self, version: Version) -> Wait | None:
         pending = await in_database_thread(read_pending, self._alias)
@@ -184,7 +189,7 @@ class PostDeploy:
         due = [
             migration for migration in pending if migration.key in needed and is_proved(migration)
         ]
-        # The raise takes the place of the time. But a release with this version may lack a
+        # After a raise, no bake time is needed. But a member with this version may still lack a
         # migration that was added to the version later.
         # mutant: divided hook
         return await self._run(due, limits.doubt if limits.is_divided else None)

@@ -47,13 +47,13 @@ class Postponed(Operation):
         is_prepared: Whether it has a preparation, instead of waiting as a whole.
         is_done: Whether it has run. It then changes the state as the operation does.
         is_hidden: Whether code in migrations is kept from following the removed relations.
-        alias: The name of a removed field in the state, if a later operation needs its own.
+        alias: The name of a removed field in the state, if a later operation reuses its name.
         may_fill: Whether NULL may be replaced by the default before the deploy.
         refuses_null: Whether a NULL that no default replaces stops the deploy.
         loses_table: Whether the same deploy deletes the model, so that no rows are inserted.
-        subjects: What it changes or refers to. It is complete once a state has passed through.
-        loosened: The relations that lose their constraints, as they were. It needs a state, too.
-        drops_required: Whether it removes a column that was NOT NULL. It needs a state, too.
+        subjects: What it changes or refers to. It is complete only after `state_forwards`.
+        loosened: The relations that lose their constraints, as they were; see `state_forwards`.
+        drops_required: Whether it removes a column that was NOT NULL; see `state_forwards`.
     """
 
     def __init__(self, migration: Any, label: str, operation: Any, *, is_prepared: bool) -> None:
@@ -83,7 +83,7 @@ class Postponed(Operation):
         return self.is_prepared and isinstance(self.operation, migrations.AlterField)
 
     def make_way(self, added: set[Subject]) -> None:
-        """Give up the name of a removed field if it is among those that later operations add."""
+        """Give a removed field an alias, if a later operation adds a field of the same name."""
         if (
             self.is_prepared
             and isinstance(self.operation, migrations.RemoveField)
@@ -161,7 +161,7 @@ class Postponed(Operation):
 
     @property
     def remainder(self) -> Any:
-        """The operation, for the name that its field has while it waits."""
+        """The operation that is left to run. It names the field by its alias, if there is one."""
         if self.alias:
             return migrations.RemoveField(self.operation.model_name, self.alias)
         return self.operation
@@ -261,7 +261,7 @@ class Postponed(Operation):
 def can_abandon(field: Any) -> bool:
     """Return whether the column or table of a field can stay, although no model fills it."""
     if field.many_to_many:
-        return _has_constraint(field)  # otherwise, another model owns the table
+        return _has_constraint(field)  # without a constraint, the table belongs to another model
     optional = field.clone()
     optional.null = True
     return bool(optional.clone().null)  # the class of a field may insist on NOT NULL

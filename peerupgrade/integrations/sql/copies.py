@@ -69,8 +69,8 @@ def check(scripts: ScriptDirectory, pending: Sequence[Script]) -> None:
 
 
 def _given_up(contraction: Footprint) -> set[Name]:
-    """Return what a contraction removes, even if a copy then takes its name."""
-    # One that copies the values itself, as when it rebuilds a table, gets the latest ones.
+    """Return the tables and columns that a contraction removes, even if it reuses their names."""
+    # A contraction that copies the values itself, as when it rebuilds a table, loses no writes.
     replaced = {name for name in contraction.dropped if not _copies(contraction, name)}
     return (contraction.lost - contraction.renamed) | replaced
 
@@ -117,8 +117,9 @@ def _reads(statement: str, name: Name) -> bool:
     if updated := re.match(rf"(update|delete from) ([\w.]+\.)?{re.escape(table)}\b", statement):
         assigned = set(_ASSIGNED.findall(statement))
         if not name.column or updated[1] != "update" or assigned == {name.column}:
-            return False  # it only cleans up what is going to be removed
-    if not name.column:  # it may also be a function or a type, which holds no values
+            return False  # the statement only cleans up what is going to be removed
+    # The name may also be that of a function or a type, so it counts only as a source of rows.
+    if not name.column:
         source = rf"(\b(from|join|table|using) |, ?)(\w+\.)?{re.escape(table)}(?![\w(])"
         return bool(re.search(source, sources))
     # A column of another table may have the same name, as in "role.name".

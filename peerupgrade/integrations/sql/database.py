@@ -77,7 +77,8 @@ class SqlDatabase:
         self._contractor = Contractor(node, engine, self._contractions, self)
         self.backfills: list[Registered] = []
         self.latency = LatencyMeter()
-        self._prepared: tuple[object, Version | None] = (None, None)  # a lifetime and its version
+        # The node's lifetime and the acting version for which the database was last prepared.
+        self._prepared: tuple[object, Version | None] = (None, None)
         self._checked_lifetime: object = None  # the lifetime in which `_is_command` was determined
         self._is_command = False
         self._is_unchecked = False  # whether the database was down when the node began to serve
@@ -347,7 +348,7 @@ class SqlDatabase:
         await self._connected(write)
 
     async def _has_run_unrecorded(self, backfill: Registered, state: State) -> bool:
-        """Return True, and record it, if the store shows that an older peerupgrade has run it."""
+        """Return True, and record the fact, if the store shows that a backfill has already run."""
         if not backfill.is_unrecorded(state) or self._node.settings.standalone:
             return False
         reply = await internals_of(self._node).connected.ports.store.call(
@@ -419,7 +420,8 @@ class SqlDatabase:
     async def expand(self, revisions: Sequence[Revision], hook: StepContext) -> None:
         """Apply the expansions of a version before the acting version rises to it."""
         fence = self._fence(hook.epoch)
-        if self._is_command:  # its node may be the only member, and so the master
+        # A command applies no revision, but its node may be the only member, and so the master.
+        if self._is_command:
             state = await self._state()
             if missing := [one.id for one in revisions if one.id not in state.applied]:
                 raise ConfigError(
@@ -444,7 +446,7 @@ class SqlDatabase:
             await backfill.run(self._engine.url, fence, self._pace(), self.latency, hook, first)
 
     async def contract(self, revisions: Sequence[Revision], hook: StepContext) -> None:
-        """Run the contractions of a version after the raise. `catch_up` gets those that wait."""
+        """Run a version's contractions after the raise. Those that wait are left to `catch_up`."""
         fence, version = self._fence(hook.epoch), revisions[0].version
         limits = await self._contractor.limits()
         for revision in revisions:

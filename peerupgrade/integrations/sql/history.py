@@ -182,7 +182,9 @@ class History:
             heads += connection.scalars(sa.select(versions))
         known = Ledger.read(connection)
         foreign, own = known.trace(heads, set(self._all))
-        if foreign:  # an older peerupgrade has not recorded their parents
+        # An older peerupgrade has not recorded the parents of foreign revisions. So each revision
+        # with a recorded phase counts as applied, too.
+        if foreign:
             own |= known.phases.keys() & self._all.keys()
         return State(
             known, set(self.ancestry(own)), foreign, clusters(connection), masters(connection)

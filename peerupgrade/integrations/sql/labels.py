@@ -11,7 +11,7 @@ from peerupgrade.base.reading import bounded
 from peerupgrade.base.reading.footprint import Footprint, read_footprint
 from peerupgrade.errors import ConfigError
 
-if TYPE_CHECKING:  # this module is loaded while Alembic is
+if TYPE_CHECKING:  # this module is imported while Alembic is still being imported
     from alembic.script import Script
 
 EXPAND, CONTRACT = "expand", "contract"

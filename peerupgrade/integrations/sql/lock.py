@@ -79,7 +79,7 @@ def _wait_until_next(connection: Connection, stack: ExitStack) -> Any:
         log.info("Cannot open a second connection (%s): using the first", type(error).__name__)
         return None
     stack.enter_context(unprepared(second))
-    # Only at this level does an idle transaction have no snapshot.
+    # Only under READ COMMITTED does an idle transaction have no snapshot; see the header.
     connection.dialect.set_isolation_level(second.dbapi_connection, "READ COMMITTED")
     cursor, has_waited = second.cursor(), False
     while True:

@@ -139,7 +139,8 @@ class Steps:
             masters = () if self._connection is None else ledger.masters(self._connection)
             backfill_record.note_first_expansion(context, release, masters, is_new=self._is_new)
         elif self._ledger().get(Note.RELEASE, release) == Filling.NEEDLESS:
-            ledger.write(context, Note.RELEASE, release, Filling.DONE)  # it may have rows by now
+            # The database was empty at the release's first expansion, but may have rows by now.
+            ledger.write(context, Note.RELEASE, release, Filling.DONE)
 
     def _is_follow_up(self, script: Script) -> bool:
         """Return True if the database has another hand-written expansion of the same release."""

@@ -138,7 +138,7 @@ class PostgreSQL(Statements):
         self._sync.install(self._sync.body(is_filled=False))
 
     def release(self) -> None:
-        """Set the default, and keep foreign keys from refusing or spreading a parent's deletion."""
+        """Set the default, and keep foreign keys from blocking or cascading a parent's deletion."""
         change = self.change
         if change.default is not None:
             self._alter(f"ALTER {self.old} SET DEFAULT {change.default}")
@@ -181,7 +181,7 @@ class PostgreSQL(Statements):
         elif all(mode == "O" for _, mode in found) and self._may_act_as_replica:
             with self._set(session_replication_role="replica"):
                 yield
-        else:  # any owner may do this, but writers have to wait for each batch
+        else:  # the table's owner may disable triggers, but writers wait for each batch
             table_locks.lock(self.connection, self.table, table_locks.WRITES)
             for name, _ in found:
                 self.run(f"ALTER TABLE {self.table} DISABLE {name}")
@@ -231,7 +231,8 @@ class PostgreSQL(Statements):
                 raise
             setting = "statement_timeout" if sqlstate(error) == CANCELLED else "lock_timeout"
             hint = f"end long transactions, or raise {setting} for this connection, and try again"
-            if self.connection.info.get(OF_NODE):  # a node knows the driver's error, and retries
+            # A node recognises the driver's error and tries again, so the error keeps its type.
+            if self.connection.info.get(OF_NODE):
                 error.add_note(f"So {failure}: {hint}.")
                 raise
             raise ConfigError(
@@ -258,7 +259,8 @@ class PostgreSQL(Statements):
                     self.run(f"ALTER TABLE {self.table} VALIDATE {check}")
                 self._alter(f"ALTER {self.new} SET NOT NULL", drop)
         except sa.exc.IntegrityError:
-            if self.commits:  # even an invalid index or check refuses writes
+            # Even an invalid index or check refuses writes, so the failed ones are removed.
+            if self.commits:
                 self._alter(drop)
                 for index in self.change.new_indexes:
                     self._drop_index(index)

@@ -126,8 +126,9 @@ class SQLite(Statements):
             f"UPDATE OF {new} ON {table} WHEN NEW.{new} IS NOT OLD.{new} BEGIN {set_old};",
         )
         end = f"{check} END" if before.is_required else "END"
-        # SQLite runs the oldest trigger last. The table's own ones, such as those of a full-text
-        # index, must learn of a write before they learn of the update that ours add to it.
+        # SQLite runs the oldest trigger last. The application's triggers, such as those of a
+        # full-text index, must see a write before they see the update that our triggers add. So
+        # they are created again after ours.
         with self._without_triggers():
             for name, body in zip(_TRIGGERS, bodies, strict=True):
                 self.run(f"CREATE TRIGGER {self.trigger}_{name} AFTER {body} {end}")
@@ -162,7 +163,7 @@ class SQLite(Statements):
         self.briefly(finish)
 
     def seal(self, is_kept: str) -> bool:
-        """Do nothing. The drop rewrites every row under its lock, and can also compare them."""
+        """Return False. SQLite needs no seal, because the drop compares the rows under its lock."""
         return False
 
     def release(self) -> None:

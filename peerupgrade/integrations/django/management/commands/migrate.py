@@ -27,7 +27,8 @@ from peerupgrade.integrations.django.history import History
 from peerupgrade.integrations.django.obstacles import deploy_warnings
 from peerupgrade.integrations.django.postponed import ROW_PREFIX
 
-_locked: set[object] = set()  # a command that another one calls must not wait for these databases
+# The databases that this process has locked. A nested `migrate` must not wait for their locks.
+_locked: set[object] = set()
 
 
 class _Migrate(django_migrate.Command):
@@ -124,7 +125,8 @@ class Command(syzygy_migrate.Command, _Migrate):
                 " peerupgrade, derive it from Django's `migrate`.\n"
             )
             return super().__new__(cls)
-        # It runs inside of ours, so that it cannot reach Django's command without our executor.
+        # The other app's command becomes a base class, so that it cannot reach Django's command
+        # without our executor.
         return super().__new__(type("Command", (cls, hidden), {"__module__": hidden.__module__}))
 
     def handle(self, *args: Any, **options: Any) -> None:
